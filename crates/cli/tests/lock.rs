@@ -142,6 +142,8 @@ fn a_command_whose_lock_is_lost_is_stopped_with_all_that_it_has_started() {
         asked.expect("kill is there").status.success()
     };
     let mut b = runs(&net, "B", &with(&["--members", "2"]), HOLDS);
+    // Who asks first is next, and that is not who was started first.
+    shown(&net, 1);
     let mut c = runs(&net, "C", &with(&["--members", "3"]), HOLDS);
     shown(&net, 2);
     a.signal("STOP");
