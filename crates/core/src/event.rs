@@ -128,6 +128,8 @@ pub enum Event {
     /// Down, from GMS: a view was installed, and the application knows. What was held back for a
     /// synchronous change of the view goes on.
     Thaw,
+    /// Down, from GMS: the frozen view is a merged one, which no other replaces, and the next is due.
+    ViewOvertaken,
     /// Up, from reliable multicast: these hold up a synchronous change of the view.
     HoldsUpView(Vec<Uuid>),
     /// Up, from reliable multicast: these survivors do not seem to know the frozen view.
@@ -287,8 +289,14 @@ pub enum Query {
     /// How many more bytes this member may multicast before its own window is full? (reliable
     /// multicast)
     OwnRoom,
-    /// Which ordered multicasts have arrived in part? (fragmentation)
+    /// Does this member join with the view that waits? (membership; `Answer::Held`)
+    Joins(Uuid),
+    /// Which multicasts have arrived in part? (fragmentation)
     HalfReceived,
+    /// Was a multicast delivered out of band that the digest does not cover yet? (reliable multicast)
+    DeliveredAhead,
+    /// How far were the last members delivered that have left, the latest first? (reliable multicast)
+    FormerMembers,
     /// How large a state may be? (state transfer)
     StateLimit,
     /// Where are members looked for? (discovery)
@@ -340,8 +348,12 @@ pub enum Answer {
     Bytes(u64),
     /// To `Syncs`.
     Syncs(u64),
-    /// To `HalfReceived`: each by its sender and a number of this member's own.
-    HalfReceived(BTreeSet<(Uuid, u32)>),
+    /// To `HalfReceived`: in whose stream each begins, and with which number.
+    HalfReceived(BTreeSet<(Uuid, i64)>),
+    /// To `DeliveredAhead`.
+    DeliveredAhead(bool),
+    /// To `FormerMembers`.
+    FormerMembers(Vec<(Uuid, i64)>),
     /// To `DiscoveryPlace`, such as "by multicast".
     Words(String),
     /// To `SendPatience`.

@@ -230,6 +230,19 @@ pub enum What {
         /// It wants to be woken.
         timer: bool,
     },
+    /// The application was told that this member is about to be excluded, and why.
+    ToldOfSuspect(Uuid),
+    /// Sampled: bytes of a state in parts that the application has not read, and how many may be.
+    StateUnread {
+        /// Bytes.
+        bytes: u64,
+        /// `STATE.window`.
+        window: u64,
+    },
+    /// Sampled at rest: who is at the other end of each connection of its transport.
+    ConnectedTo(Vec<Life>),
+    /// Sampled at rest: everybody of whom it keeps an address or a window.
+    Knows(Vec<Uuid>),
     /// Sampled at rest: requests to join or leave, suspicions and merges that GMS is not done with.
     RequestsPending(u64),
     /// Sampled at rest: sends that were neither admitted nor refused.

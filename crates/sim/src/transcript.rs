@@ -161,6 +161,10 @@ fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
         What::Handles { connections, timer: true } => {
             write!(w, "{connections} connections, a timer")
         }
+        What::ToldOfSuspect(m) => write!(w, "is told that {} is suspected", h.name_of(*m)),
+        What::StateUnread { bytes, .. } => write!(w, "{bytes} bytes of a state unread"),
+        What::ConnectedTo(peers) => write!(w, "{} connections to members", peers.len()),
+        What::Knows(peers) => write!(w, "knows {}", names(peers, h)),
         What::RequestsPending(n) => write!(w, "{n} requests pending"),
         What::Unserved(n) => write!(w, "{n} numbers were asked of it in vain"),
         What::Livelock => write!(w, "livelock"),

@@ -108,8 +108,9 @@ pub(crate) enum SimAction {
 /// What the simulated runs look like.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimShape {
-    /// The fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart
-    /// or mixed; `all` stands for all of them and their variants. For `run` also several, separated by
+    /// The fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
+    /// apart, strangers or mixed;
+    /// `all` stands for all of them and their variants. For `run` also several, separated by
     /// commas, of which each seed takes the next; `sends` stands for lossy, burst, slow, frozen, churn
     /// and star with `--sends`.
     #[arg(long, default_value = "lossy")]

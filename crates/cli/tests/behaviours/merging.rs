@@ -1,6 +1,6 @@
 //! Merges, state transfer and stability.
 
-use crate::catalogue::Shown::{By, InPart, Missing};
+use crate::catalogue::Shown::{By, InPart};
 use crate::catalogue::{Behaviour, row};
 
 pub(crate) const MERGE: &[Behaviour] = &[
@@ -67,18 +67,21 @@ pub(crate) const MERGE: &[Behaviour] = &[
     row(
         "G09",
         "total order outlasts a merge",
-        Missing("there is no total order (SEQUENCER is refused)"),
+        By(&[
+            "a_sequencer_of_before_a_merge_orders_nothing_any_more",
+            "who_was_excluded_and_comes_back_to_the_same_sequencer_forwards_again",
+            "a_merge_is_told_and_orders_on_although_a_member_dies_while_it_waits",
+        ]),
     ),
     row(
         "G10",
         "applications hear of the parts that merged, and have a rule for what becomes of their data",
-        InPart(
-            &[
-                "two_halves_merge_into_one_view_with_both_as_subgroups",
-                "a_minority_refuses_to_send_until_the_group_is_one_again",
-            ],
-            "the rule is the primary part; there are no replicated maps to reconcile",
-        ),
+        By(&[
+            "two_halves_merge_into_one_view_with_both_as_subgroups",
+            "a_minority_refuses_to_send_until_the_group_is_one_again",
+            "after_a_merge_all_have_the_copy_of_the_part_that_all_compute",
+            "after_a_merge_the_larger_part_goes_on_and_the_other_says_what_it_lost",
+        ]),
     ),
 ];
 

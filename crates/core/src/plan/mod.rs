@@ -93,6 +93,8 @@ impl StackPlan {
         let all = self.protocols.iter().map(of).fold(0, |all, bit| all | bit);
         let wanted = self.protocols.iter().any(|p| match p {
             ProtocolConfig::Gms(config) => config.view_synchrony,
+            // A view must have one place in the order (decision 042).
+            ProtocolConfig::Sequencer(_) => true,
             _ => false,
         });
         let able = all & tag::TAIL_REPAIR != 0;

@@ -5,6 +5,7 @@
 //! hands: taking it back is asked of the layers below, and works until flow control admits it
 //! (DECISIONS 11, 12). Without flow control nothing ever waits here.
 
+mod lines;
 mod rpc;
 mod services;
 
@@ -12,10 +13,9 @@ use crate::app::{self, StateEnd, StateFailure, SyncRequest};
 use crate::event::Room;
 use crate::protocols::primary::Minority;
 use crate::protocols::reliable::LEAST_COST;
-use crate::protocols::stable::who_holds_back;
 use crate::rpc::calls::{Calls, REQUEST};
 use crate::rpc::serving::Serving;
-use crate::wire::{Address, Flags, Hints, ProtId};
+use crate::wire::{Address, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, GroupChange, Interests, Message, OpId,
     Pool, Primacy, Protocol, Query, Row, RowFlow, SendRefusal, SendToken, Spec, Time, TimerKey,
@@ -25,6 +25,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
+use lines::{LineKey, Lines, To, Waiting, held_up_by, key_of, new_first, room, subset};
 
 crate::attributes! {
     /// The top layer.
@@ -41,7 +42,9 @@ pub struct Entry {
     config: EntryConfig,
     state: State,
     /// What waits for room, by line.
-    waiting: BTreeMap<LineKey, VecDeque<Waiting>>,
+    waiting: Lines,
+    /// Of the next message that has to wait.
+    serial: u64,
     count: u64,
     /// Calls that were not answered yet, with the deadline of each.
     calls: BTreeMap<OpId, Option<Time>>,
@@ -59,9 +62,6 @@ pub struct Entry {
     patience: [Option<Duration>; 2],
 }
 
-/// Destination and "out of band": messages of one line keep their order.
-type LineKey = (Option<Uuid>, bool);
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// No view was installed since the application connected.
@@ -70,28 +70,6 @@ enum State {
     Open,
     /// The application has left or is leaving.
     Closed,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    msg: Message,
-    bytes: u64,
-    /// Since when it is the first of its line; before that it waits for its turn.
-    first_since: Time,
-    reported: bool,
-}
-
-impl Waiting {
-    fn op(&self) -> Option<OpId> {
-        self.msg.token.as_ref().and_then(SendToken::op)
-    }
-}
-
-/// Another message became the first of its line, if any is left: its wait begins.
-fn new_first(queue: &mut VecDeque<Waiting>, now: Time) {
-    if let Some(first) = queue.front_mut() {
-        first.first_since = now;
-    }
 }
 
 /// JGroups' lengths are 32-bit and signed.
@@ -114,6 +92,7 @@ impl Entry {
             config,
             state: State::Joining,
             waiting: BTreeMap::new(),
+            serial: 0,
             count: 0,
             calls: BTreeMap::new(),
             remote_calls: Calls::default(),
@@ -149,10 +128,10 @@ impl Entry {
 
     /// Lets the message down if there is room for it and nothing of its line waits; else it waits.
     fn enter(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
-        let key = (msg.dest.as_ref().and_then(Address::uuid), msg.has(Flags::OOB));
+        let key = key_of(&msg);
         let bytes = msg.length() as u64;
         let behind = self.waiting.contains_key(&key);
-        let mut room = self.room(key, bytes, cx);
+        let mut room = self.room_for(&msg, self.serial, cx);
         if msg.token.is_some() && outside(cx).is_some() {
             room.line_open = false;
             room.limited_by = awaited(cx);
@@ -169,7 +148,9 @@ impl Entry {
             cx.send_down(msg);
             return;
         }
-        let waiting = Waiting { msg, bytes, first_since: cx.now, reported: false };
+        let serial = self.serial;
+        self.serial += 1;
+        let waiting = Waiting { msg, bytes, serial, first_since: cx.now, reported: false };
         self.waiting.entry(key).or_default().push_back(waiting);
         self.count += 1;
         self.rearm(cx);
@@ -235,20 +216,32 @@ impl Entry {
         room(key, bytes, self.window_full, cx)
     }
 
+    /// The room of a message that came, or comes, with this serial number.
+    fn room_for(&self, msg: &Message, serial: u64, cx: &Cx<'_>) -> Room {
+        let mut room = self.room(key_of(msg), msg.length() as u64, cx);
+        if let Some(member) = held_up_by(&self.waiting, msg, serial) {
+            (room.line_open, room.limited_by) = (false, [member].into());
+        }
+        room
+    }
+
     /// Lets down what there is room for, line by line, each in order.
     fn retry(&mut self, cx: &mut Cx<'_>) {
         // Nothing goes down before this layer returns, so what was let down is counted here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let outside = outside(cx).is_some();
-        let mut lines = core::mem::take(&mut self.waiting);
-        for (key, queue) in &mut lines {
-            let mut room = self.room(*key, queue.front().map_or(0, |w| w.bytes), cx);
-            if let (None, Some(Answer::Bytes(left))) = (key.0, cx.ask_below(&Query::OwnRoom)) {
+        for key in self.waiting.keys().copied().collect::<Vec<_>>() {
+            let Some(mut queue) = self.waiting.remove(&key) else { continue };
+            let mut room = self.room(key, queue.front().map_or(0, |w| w.bytes), cx);
+            if let (To::All, Some(Answer::Bytes(left))) = (key.0, cx.ask_below(&Query::OwnRoom)) {
                 room.free_bytes = room.free_bytes.min(left);
             }
             let mut open = room.line_open;
             // Calls wait for the view to be the primary one; what was accepted while it was goes on.
-            let goes = |w: &Waiting| w.op().is_none() || !outside;
+            let goes = |w: &Waiting| {
+                (w.op().is_none() || !outside)
+                    && held_up_by(&self.waiting, &w.msg, w.serial).is_none()
+            };
             while open && queue.front().is_some_and(goes) {
                 let Some(w) = queue.pop_front() else { break };
                 self.count -= 1;
@@ -256,11 +249,12 @@ impl Entry {
                 messages += 1;
                 open = bytes < room.free_bytes && messages < room.free_messages;
                 cx.send_down(w.msg);
-                new_first(queue, cx.now);
+                new_first(&mut queue, cx.now);
+            }
+            if !queue.is_empty() {
+                self.waiting.insert(key, queue);
             }
         }
-        lines.retain(|_, queue| !queue.is_empty());
-        self.waiting = lines;
         if messages > 0 && !self.waiting.is_empty() {
             // A line that this did not fill will not say that it has room again.
             cx.arm(RETRY, cx.now);
@@ -295,11 +289,13 @@ impl Entry {
             self.count -= 1;
             let why = match expired {
                 true if outside(cx).is_some() => SendRefusal::NotSent { by: awaited(cx) },
-                true => SendRefusal::NotSent { by: self.room(key, w.bytes, cx).limited_by },
+                true => SendRefusal::NotSent { by: self.room_for(&w.msg, w.serial, cx).limited_by },
                 false => SendRefusal::Withdrawn,
             };
             cx.discard(&mut w.msg, why);
         }
+        // It may have held up another line.
+        cx.arm(RETRY, cx.now);
         self.rearm(cx);
     }
 
@@ -315,6 +311,7 @@ impl Entry {
             queue.retain_mut(|w| match which(*key, w) {
                 Some(why) => {
                     cx.discard(&mut w.msg, why);
+                    cx.arm(RETRY, cx.now);
                     false
                 }
                 None => true,
@@ -344,17 +341,17 @@ impl Entry {
     }
 
     fn report(&mut self, cx: &mut Cx<'_>) {
-        let full = self.window_full;
-        for (key, queue) in &mut self.waiting {
-            let Some(w) = queue.front_mut() else { continue };
-            if !w.reported && w.first_since + REPORT_AFTER <= cx.now {
-                w.reported = true;
-                let by = match outside(cx) {
-                    Some(_) => awaited(cx),
-                    None => room(*key, w.bytes, full, cx).limited_by,
-                };
-                cx.tell(AppEvent::Blocked { op: w.op(), by, since: w.first_since });
-            }
+        let now = cx.now;
+        let due = |w: &Waiting| !w.reported && w.first_since + REPORT_AFTER <= now;
+        for w in self.waiting.values().filter_map(VecDeque::front).filter(|w| due(w)) {
+            let by = match outside(cx) {
+                Some(_) => awaited(cx),
+                None => self.room_for(&w.msg, w.serial, cx).limited_by,
+            };
+            cx.tell(AppEvent::Blocked { op: w.op(), by, since: w.first_since });
+        }
+        for w in self.waiting.values_mut().filter_map(VecDeque::front_mut) {
+            w.reported |= due(w);
         }
     }
 
@@ -401,7 +398,7 @@ impl Protocol for Entry {
 
     /// A row goes down as a whole if each of its messages would go down at once.
     fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        let key = (None, false);
+        let key = (To::All, false);
         let open = self.state == State::Open && cx.group().view.is_some();
         if !open || self.waiting.contains_key(&key) || row.longest() as u64 > LARGEST {
             return RowFlow::Apart;
@@ -456,8 +453,13 @@ impl Protocol for Entry {
                 }
                 self.remote_calls.install(view, cx);
                 self.serving.install(view);
-                let gone = |(dest, _): LineKey, _: &Waiting| {
-                    dest.filter(|d| !view.contains(*d)).map(SendRefusal::NotMember)
+                let gone = |(to, _): LineKey, w: &Waiting| {
+                    let named = match &to {
+                        To::One(member) => core::slice::from_ref(member),
+                        To::All | To::Subset => subset(&w.msg),
+                    };
+                    let all_gone = named.iter().all(|m| !view.contains(*m));
+                    named.first().filter(|_| all_gone).copied().map(SendRefusal::NotMember)
                 };
                 self.refuse_waiting(gone, cx);
                 self.retry(cx);
@@ -509,33 +511,6 @@ impl Protocol for Entry {
         self.remote_calls.inspect(out);
         self.serving.inspect(out);
     }
-}
-
-/// What flow control says about the line of `key`. Of a large message only the first fragment must
-/// fit for it to leave. With the own window full (`window_full`) no multicast enters.
-fn room((dest, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_>) -> Room {
-    let first = match cx.ask_below(&Query::FragmentSize) {
-        Some(Answer::Bytes(size)) => bytes.min(size),
-        _ => bytes,
-    };
-    let mut room = match cx.ask_below(&Query::Room { dest, oob, bytes: first as usize }) {
-        Some(Answer::Room(room)) => room,
-        _ => Room {
-            line_open: true,
-            immediate: true,
-            credit: u64::MAX,
-            free_bytes: u64::MAX,
-            free_messages: u64::MAX,
-            limited_by: Vec::new(),
-        },
-    };
-    if window_full && dest.is_none() {
-        let more = who_holds_back(cx).into_iter().filter(|m| !room.limited_by.contains(m));
-        let more: Vec<Uuid> = more.collect();
-        room.limited_by.extend(more);
-        (room.line_open, room.immediate) = (false, false);
-    }
-    room
 }
 
 /// What is said of the view, where sends are stopped because it is not known to be the primary one.

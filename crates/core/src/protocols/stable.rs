@@ -187,12 +187,14 @@ impl Stable {
     }
 
     fn report_volume(&mut self, cx: &mut Cx<'_>) {
-        if !self.is_suspended(cx.now) {
-            self.bytes = 0;
-            self.pause = REPEAT_AFTER;
-            cx.arm(REPEAT, cx.now + self.pause);
-            self.report(cx);
+        if self.is_suspended(cx.now) {
+            // Senders may stand still until it is made, and then nothing else comes to remind of it.
+            return cx.arm(VOLUME, cx.now + REPEAT_AFTER);
         }
+        self.bytes = 0;
+        self.pause = REPEAT_AFTER;
+        cx.arm(REPEAT, cx.now + self.pause);
+        self.report(cx);
     }
 
     /// Reports what was delivered here: a vote for the coordinator.
@@ -363,13 +365,14 @@ pub(crate) fn who_holds_back(cx: &Cx<'_>) -> Vec<Uuid> {
     let local = cx.local();
     let mut by = gauge.waiting_for;
     by.extend(gauge.held_back.iter().filter(|h| h.sender == local).map(|h| h.by));
+    by.retain(|m| *m != local);
     if by.is_empty() {
         // Only the coordinator knows; without a word from it, it is the one that is waited for.
+        // That is this member while it keeps everything for a view or a merge.
         by.extend(cx.group().members().first());
     }
     by.sort_unstable();
     by.dedup();
-    by.retain(|m| *m != local);
     by
 }
 

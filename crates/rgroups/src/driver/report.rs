@@ -147,13 +147,20 @@ pub(crate) fn blocked(
         n => format!(" ({n} like it in the last {} s)", within.as_secs()),
     };
     if by.contains(&shared.local) {
-        let unread = shared.outbox.gauges().2;
+        let why = match shared.outbox.gauges().2 {
+            0 => "it has nothing unread, but holds messages until a view, a merge or a state \
+                  transfer is complete"
+                .to_owned(),
+            unread => format!(
+                "nobody polls its Events ({unread} bytes unread). Read them, or drop Events if \
+                 nobody wants them"
+            ),
+        };
         tracing::warn!(
             cluster,
             member,
             code = "RG0410",
-            "blocked for {seconds:.1} s by this member itself: nobody polls its Events \
-             ({unread} bytes unread). Read them, or drop Events if nobody wants them{like_it}"
+            "blocked for {seconds:.1} s by this member itself: {why}{like_it}"
         );
         return;
     }

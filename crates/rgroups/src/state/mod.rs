@@ -87,7 +87,8 @@ impl Channel {
     /// The state and the [`Events`](crate::Events) fit together exactly: put the state in the place
     /// of what you have when this returns, before you read the next event. From then on `Events`
     /// has every ordered multicast that the state does not contain, and no other; until then it
-    /// gives no new ones. (An out-of-band multicast may be in the state and in the events too.) Where
+    /// gives no new ones. (An out-of-band multicast may be in both, where the provider is of JGroups or
+    /// has lacked an earlier message for all of BARRIER's `flush_timeout`.) Where
     /// another task reads the events, let it also put the state in place, or use a
     /// [`Receiver`](crate::Receiver), whose `set_state` is called at the right place.
     ///

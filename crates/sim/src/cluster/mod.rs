@@ -18,6 +18,7 @@ mod member;
 mod objects;
 mod sampling;
 mod state;
+mod strangers;
 mod turn;
 
 use crate::addresses;
@@ -529,6 +530,10 @@ impl What {
                 | What::Assembling(_)
                 | What::Handles { .. }
                 | What::RequestsPending(_)
+                | What::ToldOfSuspect(_)
+                | What::StateUnread { .. }
+                | What::ConnectedTo(_)
+                | What::Knows(_)
         )
     }
 }

@@ -4,6 +4,7 @@ use super::{Cluster, Happening};
 use crate::connections::Life;
 use crate::history::What;
 use rgroups_core::event::{Answer, WindowGauge};
+use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::{Pool, Query, Stack, Uuid};
 
 impl Cluster {
@@ -28,6 +29,11 @@ impl Cluster {
             }
             samples.push(What::Assembling(assembling(stack)));
             samples.push(What::Unread(process.unread_bytes()));
+            let pieces = process.unread.iter().filter(|u| u.piece.is_some());
+            let bytes = pieces.map(|u| u.bytes).sum();
+            if let Some(ProtocolConfig::State(c)) = self.settings.plan.find("STATE") {
+                samples.push(What::StateUnread { bytes, window: c.window.0 });
+            }
             let connections = self.streams.open_at(life);
             samples.push(What::Handles { connections, timer: true });
             for what in samples {
@@ -44,6 +50,10 @@ impl Cluster {
             let (life, stack) = (process.life, process.node.stack());
             let (tokens, unserved) = (stack.tokens_outstanding(), unserved(stack));
             let pending = gauge(stack, &["view_handler_size", "merge_in_progress"]);
+            let addresses = stack.group().addresses.known().map(|(m, _)| m);
+            let known = addresses.chain(windows(stack).into_iter().map(|w| w.peer)).collect();
+            self.record(Some(life), What::Knows(known));
+            self.record(Some(life), What::ConnectedTo(self.streams.peers_of(life)));
             self.record(Some(life), What::TokensOutstanding(tokens));
             self.record(Some(life), What::Unserved(unserved));
             self.record(Some(life), What::RequestsPending(pending));

@@ -193,6 +193,7 @@ impl Cluster {
             }
             AppEvent::Resolved { op, result } => What::Resolved(message_of(op), result),
             AppEvent::Blocked { op, by, .. } => What::Blocked(op.map(message_of), by),
+            AppEvent::Suspected(s) => What::ToldOfSuspect(s.member),
             AppEvent::Rejoining { reason } => What::Rejoining(reason),
             AppEvent::Disconnected { confirmed } => return Some(Ending::Left { confirmed }),
             AppEvent::ConnectFailed { reason } => {

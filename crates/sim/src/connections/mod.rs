@@ -192,6 +192,17 @@ impl Streams {
         self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX))).count()
     }
 
+    /// Who is at the other end of each connection that stands between the transport of `life` and another.
+    #[must_use]
+    pub fn peers_of(&self, life: Life) -> Vec<Life> {
+        let ends = self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX)));
+        let peers = ends.filter_map(|(_, (id, end))| {
+            let stream = self.streams.get(id).filter(|s| s.port == Port::Transport)?;
+            stream.open_at(*end).and(stream.open_at(end.other()))
+        });
+        peers.map(|(peer, _)| peer).collect()
+    }
+
     /// `life` wants something done. Datagrams and the end of the process are not handled here.
     pub fn op(&mut self, host: Host, life: Life, op: RawOp, around: &mut Surroundings<'_>) {
         match op {

@@ -5,7 +5,8 @@
 //! The search is that of Wing and Gong (1993) with the memory of Lowe (2017): depth first over the
 //! calls that may come next, never twice from the same calls done and the same state. Calls whose
 //! outcome nobody knows (a deadline, a caller that died) may have taken effect at any time after
-//! their beginning, or never.
+//! their beginning, or never. So a way that has used fewer of them to get to the same place is as good as
+//! any that has used more, and of two that ask the same it is enough to try the earlier.
 //!
 //! What the object does is said by a [`Model`]; [`models`] has a counter, a register, a map and a
 //! lock. Objects that do not depend on each other are best checked one by one: a history that is
@@ -15,7 +16,7 @@ pub mod models;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 
@@ -24,7 +25,7 @@ pub trait Model {
     /// What it holds.
     type State: Clone + Eq + Hash + Debug;
     /// What is asked of it.
-    type Op: Debug;
+    type Op: PartialEq + Debug;
     /// What it answers.
     type Answer: Debug;
 
@@ -78,15 +79,19 @@ pub fn check<M: Model>(model: &M, calls: &[Call<M::Op, M::Answer>]) -> Verdict {
     let mut order: Vec<usize> = (0..calls.len()).collect();
     order.sort_by_key(|i| calls[*i].begun);
     let calls: Vec<&Call<M::Op, M::Answer>> = order.into_iter().map(|i| &calls[i]).collect();
-    Search { model, calls: &calls, seen: HashSet::new(), best: (0, String::new()) }.run()
+    let unknown = (0..calls.len()).filter(|i| calls[*i].ended.is_none()).collect();
+    Search { model, calls: &calls, unknown, seen: HashMap::new(), best: (0, String::new()) }.run()
 }
 
 struct Search<'a, M: Model> {
     model: &'a M,
     /// In the order in which they began.
     calls: &'a [&'a Call<M::Op, M::Answer>],
-    /// From where it was looked on already.
-    seen: HashSet<(Done, M::State)>,
+    /// From where it was looked on already: by the answered calls that were done and the state, the sets
+    /// of unanswered ones that were used for it.
+    seen: HashMap<(Done, M::State), Vec<Vec<usize>>>,
+    /// The calls whose outcome nobody knows.
+    unknown: Vec<usize>,
     /// The most calls that were put in order, and what came next.
     best: (usize, String),
 }
@@ -136,7 +141,7 @@ impl<M: Model> Search<'_, M> {
                 let answer = call.ended.as_ref().map(|(_, a)| a);
                 let Some(after) = self.model.step(&state, &call.op, answer) else { continue };
                 let following = (done.with(i), after);
-                if self.seen.insert(following.clone()) {
+                if self.is_new(&following.0, &following.1) {
                     open.push(following);
                 }
             }
@@ -145,6 +150,19 @@ impl<M: Model> Search<'_, M> {
             }
         }
         Verdict::Not { stuck: self.best.1 }
+    }
+
+    /// Notes a place; whether no way has led there that used only some of the same unanswered calls.
+    fn is_new(&mut self, done: &Done, state: &M::State) -> bool {
+        let (used, unused): (Vec<usize>, Vec<usize>) =
+            self.unknown.iter().partition(|i| done.contains(**i));
+        let answered = unused.into_iter().fold(done.clone(), |all, i| all.with(i));
+        let ways = self.seen.entry((answered, state.clone())).or_default();
+        let new = !ways.iter().any(|way| way.iter().all(|i| done.contains(*i)));
+        if new {
+            ways.push(used);
+        }
+        new
     }
 
     /// Those that may come next: they are not in, and began before any of the others that are not in
@@ -157,7 +175,8 @@ impl<M: Model> Search<'_, M> {
             if call.begun > first_end {
                 break;
             }
-            if done.contains(i) {
+            let twin = |j: &usize| self.calls[*j].ended.is_none() && self.calls[*j].op == call.op;
+            if done.contains(i) || call.ended.is_none() && next.iter().any(twin) {
                 continue;
             }
             next.push(i);

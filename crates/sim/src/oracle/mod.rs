@@ -1,7 +1,7 @@
 //! Judges of a run. Each reads the history and names the invariant that was broken (the numbers of
 //! the invariants are those of the documentation: A views, B convergence, C delivery, D order, E credits,
-//! F memory, G stability, H synchronous sends, I states, J calls, K objects that members share, P primary views, O the
-//! simulator itself). None knows how a protocol works inside.
+//! F memory, G stability, H synchronous sends, I states, J calls, K objects that members share, M the transport,
+//! N what applications are told, P primary views, O the simulator itself). None knows how a protocol works inside.
 //!
 #![doc = include_str!("invariants.md")]
 
@@ -16,8 +16,10 @@ mod faults;
 pub mod locks;
 pub mod memory;
 mod objects;
+pub mod observability;
 pub mod order;
 pub mod primary;
+pub mod progress;
 pub mod roles;
 pub mod sequencer;
 pub mod stability;
@@ -26,6 +28,7 @@ pub mod sync;
 pub mod synchrony;
 pub mod tails;
 pub mod timeliness;
+pub mod transport;
 pub mod twins;
 mod validity;
 pub mod views;
@@ -107,6 +110,9 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(roles::check(h, c));
     found.extend(timeliness::check(h, c));
     found.extend(convergence::check(h));
+    found.extend(progress::check(h, c));
+    found.extend(transport::check(h));
+    found.extend(observability::check(h));
     if c.states {
         found.extend(states::check(h));
     } else {

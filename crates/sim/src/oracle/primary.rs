@@ -135,11 +135,12 @@ fn broken_chain(h: &History) -> Vec<Violation> {
     };
     let mut found = Vec::new();
     for (i, pair) in formed.windows(2).enumerate() {
-        let [(_, before), (at, next)] = pair else { continue };
-        let knows = |m: &Uuid| formed[..=i].iter().any(|(_, v)| v.contains(*m));
-        if !next.members.iter().any(knows) {
-            continue;
-        }
+        let [(last_at, last), (at, next)] = pair else { continue };
+        let shares = |v: &View| next.members.iter().any(|m| v.contains(*m));
+        let Some((_, related)) = formed[..=i].iter().rfind(|(_, v)| shares(v)) else { continue };
+        // Beside a new chain the old one may go on.
+        let two_chains = began_anew(h).is_some_and(|since| since <= h.facts[*last_at].at);
+        let before = if two_chains { related } else { last };
         // Who is in the view agreed to it as a member, also if it left before the last of them agreed.
         let installed = first_installed(h, next.id).unwrap_or(*at);
         let counts = |m: &&Uuid| !left_before(m, if next.contains(**m) { installed } else { *at });

@@ -5,7 +5,7 @@ use super::Violation;
 use super::faults::{Faults, by};
 use crate::cluster::StateEnded;
 use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, What};
+use crate::history::{Fact, History, MessageId, Phase, What};
 use rgroups_core::{Duration, OpId, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ struct Fetch<'a> {
     taken: Option<&'a [MessageId]>,
 }
 
-/// Checks I1 and I2.
+/// Checks I1 to I3.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let fetches = fetches(h);
@@ -33,7 +33,16 @@ pub fn check(h: &History) -> Vec<Violation> {
     let last: BTreeMap<Life, &Fetch<'_>> =
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
     found.extend(last.values().filter_map(|f| gap(h, f)));
+    found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
     found
+}
+
+/// I3: of a state in parts no more waits for the application than the window allows. (That views and
+/// other transfers go on meanwhile is judged as in every run.)
+fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
+    let What::StateUnread { bytes, window } = f.what else { return None };
+    let life = f.life.filter(|_| bytes > window)?;
+    Some(by(h, "I3", life, &format!("holds {bytes} bytes of a state at {}, of {window}", f.at)))
 }
 
 fn fetches(h: &History) -> Vec<Fetch<'_>> {
@@ -188,6 +197,15 @@ mod tests {
     use super::super::made::{A, B, deliver, id, names, phase, push, push_at, send, together};
     use super::*;
     use rgroups_core::Time;
+
+    #[test]
+    fn a_full_window_passes_and_one_byte_more_breaks_i3() {
+        let mut h = together();
+        push(&mut h, B, What::StateUnread { bytes: 100, window: 100 });
+        assert_eq!(check(&h), []);
+        push(&mut h, B, What::StateUnread { bytes: 101, window: 100 });
+        assert_eq!(names(&check(&h)), ["I3"]);
+    }
 
     /// B asks for the state of A, which knows one message when it is asked; B is given `state`,
     /// and then `happens` what happens until all is at rest.

@@ -301,13 +301,12 @@ fn misnames(h: &History, call: &Call<'_>, views: &[(usize, Arc<View>)]) -> Optio
     if named.len() < lists.into_iter().map(Vec::len).sum() {
         return Some("names somebody twice".into());
     }
-    let asked = asked(h, call.message, first);
-    // A unicast is for its receiver, whether that is a member still or not.
-    let receiver = h.message(call.message).to.as_ref().filter(|to| to.len() == 1);
-    let is_receiver = |m: &Uuid| receiver.is_some_and(|to| to.contains(m));
-    if let Some(m) =
-        named.symmetric_difference(&asked).find(|m| !named.contains(m) || !is_receiver(m))
-    {
+    // Who is sent it by name is named, whether that is a member still or not.
+    let receivers = h.message(call.message).to.as_deref().unwrap_or_default();
+    let is_receiver = |m: &Uuid| receivers.contains(m);
+    let mut asked = asked(h, call.message, first);
+    asked.extend(receivers);
+    if let Some(m) = named.symmetric_difference(&asked).next() {
         let how = if named.contains(m) { "is named and was not asked" } else { "is not named" };
         return Some(format!("{} {how}", h.name_of(*m)));
     }

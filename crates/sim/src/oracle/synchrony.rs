@@ -5,7 +5,9 @@
 //! A member that came into the first of the two views from elsewhere than the other, a joiner or one
 //! that a merge brought, is held against it only with what was sent in that view: what is older may
 //! have been delivered there, in part or whole, before. And who was not in the view in which a message
-//! of several fragments was sent may have got only the rest of them, and does not deliver it.
+//! of several fragments was sent may have got only the rest of them, and does not deliver it. In total order
+//! a merge may have a message ordered a second time: who had it before does not lack it. Nor does who was
+//! given it in a state.
 
 use super::{Conditions, Violation};
 use crate::connections::Life;
@@ -17,6 +19,8 @@ use std::sync::Arc;
 /// One member's time in a view that another one followed.
 struct Stay {
     life: Life,
+    /// Where it began.
+    since: usize,
     /// The view before.
     came_from: Option<ViewId>,
     view: Arc<View>,
@@ -96,7 +100,14 @@ fn stays(h: &History, life: Life) -> Vec<Stay> {
         });
         let came_from = n.checked_sub(1).map(|before| views[before].1.id);
         let (view, next) = (Arc::clone(view), Arc::clone(next));
-        stays.push(Stay { life, came_from, view, next, delivered: delivered.collect() });
+        stays.push(Stay {
+            life,
+            since: pair[0].0,
+            came_from,
+            view,
+            next,
+            delivered: delivered.collect(),
+        });
     }
     stays
 }
@@ -126,7 +137,8 @@ fn difference(
     b: &Stay,
     sent_in: &BTreeMap<MessageId, ViewId>,
 ) -> Option<Violation> {
-    let as_one = a.came_from.is_some() && a.came_from == b.came_from;
+    let of_one_part = a.view.together(h.id(a.life), h.id(b.life));
+    let as_one = a.came_from.is_some() && a.came_from == b.came_from && of_one_part;
     let counts = |m: &MessageId| {
         let message = h.message(*m);
         // Who wants no copy of its own has none.
@@ -136,7 +148,21 @@ fn difference(
         let was_there = |view: &ViewId| h.views_of(lacks.life).iter().any(|(_, v)| v.id == *view);
         let in_part =
             || message.size as u64 > c.frag_size && !sent_in.get(m).is_some_and(was_there);
-        message.reliable && copies && (as_one || sent_here()) && !in_part()
+        let had_it = || {
+            let mut before = h.facts_of(lacks.life).take_while(|(i, _)| *i < lacks.since);
+            before.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == *m))
+        };
+        let in_a_state = || {
+            h.facts_of(lacks.life)
+                .any(|(_, f)| matches!(&f.what, What::StateTaken(s) if s.contains(m)))
+        };
+        let ordered_again = || c.ordered && !sent_here() && had_it();
+        message.reliable
+            && copies
+            && (as_one || sent_here())
+            && !in_part()
+            && !ordered_again()
+            && !in_a_state()
     };
     let m = a.delivered.symmetric_difference(&b.delivered).find(|m| counts(m))?;
     let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };

@@ -6,7 +6,7 @@ use super::faults::{Faults, Kind};
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, What};
 use crate::network::Host;
-use rgroups_core::{Duration, Time, Trace, Uuid, View, ViewId, tag};
+use rgroups_core::{Duration, SendResult, Time, Trace, Uuid, View, ViewId, tag};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -124,12 +124,18 @@ fn went_with_others(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> boo
     };
     let views = h.views_of(q);
     let end_of = |i: usize| views.get(i + 1).map_or(Time(u64::MAX), |(at, _)| h.facts[*at].at);
-    views.iter().enumerate().any(|(i, (at, v))| {
-        let came = h.facts[*at].at;
-        let current = came <= unknown.at + LONGEST_WAIT && end_of(i) >= unknown.since;
-        let rival = v.id.id >= p.to.id.id && v.id.creator != p.to.id.creator;
-        current && (!v.contains(own) || rival && is_cut(came))
-    })
+    // The view that this member waits for may have been announced again, with a higher number.
+    let is_rival = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
+    let waits_for_rival = h.facts_of(q).any(|(_, f)| {
+        let What::Trace(Trace::TailRepair { view, step: "frozen" }) = f.what else { return false };
+        q != p.life && f.at <= unknown.at && view.id >= p.to.id.id && is_rival(view) && is_cut(f.at)
+    });
+    waits_for_rival
+        || views.iter().enumerate().any(|(i, (at, v))| {
+            let came = h.facts[*at].at;
+            let current = came <= unknown.at + LONGEST_WAIT && end_of(i) >= unknown.since;
+            current && (!v.contains(own) || is_rival(v.id) && is_cut(came))
+        })
 }
 
 /// Whether the survivor `q` was still in a view from before a merge that had brought both together: what it
@@ -158,7 +164,9 @@ fn was_unheard(h: &History, s: Uuid, survivors: &[Life], until: Time) -> bool {
     let cuts = cuts(h);
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
-        let way = |c: &(Time, Time, Host, Host), q| c.2 == host(sender) && c.3 == q;
+        // A connection stands still, and nothing can be asked for, if either direction is cut.
+        let way =
+            |c: &(Time, Time, Host, Host), q| [(c.2, c.3), (c.3, c.2)].contains(&(host(sender), q));
         cuts.iter().any(|c| c.0 <= at && at <= c.1 && hosts().any(|q| way(c, q)))
     };
     let before = || h.facts.iter().take_while(|f| f.at <= until);
@@ -171,6 +179,12 @@ fn was_unheard(h: &History, s: Uuid, survivors: &[Life], until: Time) -> bool {
         .collect();
     let mut multicasts = BTreeSet::new();
     for f in before() {
+        // Of a large one only the beginning may have left.
+        if let What::Resolved(m, SendResult::Sent) = f.what
+            && h.message(m).to.is_none()
+        {
+            multicasts.insert(m);
+        }
         if let What::Delivered { message, from, multicast: true } = f.what
             && from == s
         {

@@ -31,7 +31,7 @@ pub(super) const TAIL_REPAIR: Duration = Duration::from_secs(3);
 /// crashes" comes to, and a merge that was begun before may have to be given up first.
 fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let mut found = Vec::new();
-    let allowed = bounds.view_change() + bounds.merge_timeout + TAIL_REPAIR;
+    let allowed = bounds.view_change() + bounds.merge_timeout + TAIL_REPAIR.max(bounds.view_hold);
     for span in faults.spans() {
         let Some(failed) = span.of.filter(|_| fails(span)) else { continue };
         let deadline = faults.deadline(span.from, Some(failed), allowed);
@@ -141,7 +141,7 @@ fn survivors(h: &History, from: Time, to: Time, except: Life) -> Vec<Life> {
     all.map(|(l, _)| l).filter(|l| !leaves_before(h, *l, to)).collect()
 }
 
-fn view_at(h: &History, life: Life, at: Time) -> Option<Arc<View>> {
+pub(super) fn view_at(h: &History, life: Life, at: Time) -> Option<Arc<View>> {
     let views = h.views_of(life);
     views.into_iter().rev().find(|(i, _)| h.facts[*i].at <= at).map(|(_, v)| v)
 }

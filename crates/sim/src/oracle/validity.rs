@@ -186,7 +186,8 @@ impl Promises<'_> {
 }
 
 /// In total order the stream is the sequencer's: its end may be lost to `to` alone, of all senders, where
-/// `to` or the sender says that it does not know the last messages of who is gone.
+/// `to` or the sender says that it does not know the last messages of who is gone, or that it went into
+/// a view without agreement.
 pub(super) fn is_lost_with_sequencer(
     h: &History,
     m: MessageId,
@@ -198,7 +199,7 @@ pub(super) fn is_lost_with_sequencer(
     sent.to.is_none()
         && sent.ordered
         && h.facts[from..end].iter().any(|f| {
-            matches!(f.what, What::Trace(Trace::TailUnknown { .. }))
+            matches!(f.what, What::Trace(Trace::TailUnknown { .. } | Trace::NotSynchronous { .. }))
                 && (f.life == Some(to) || f.life == Some(sent.sender))
         })
 }

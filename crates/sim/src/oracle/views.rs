@@ -113,6 +113,7 @@ fn merges_are_sound(
         }
         let known = |s: &View| {
             by_id.contains_key(&s.id)
+                || h.facts.iter().any(|f| passes(&f.what, s.id))
                 || h.all_lives().any(|l| h.views_of(l).iter().any(|(_, o)| o.id == s.id))
         };
         if v.subgroups.iter().any(|s| !known(s)) {
@@ -122,6 +123,12 @@ fn merges_are_sound(
     found
 }
 
+/// Whether this is the installation of a view as the layers see it. An application that waits for a state
+/// is told long after that, or never.
+fn passes(what: &What, id: ViewId) -> bool {
+    matches!(what, What::Trace(Trace::ViewPassed { view, .. }) if *view == id)
+}
+
 /// A9: who has left or died and was excluded does not come back under the same identity.
 fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option<Violation> {
     for other in h.all_lives().filter(|o| *o != life) {
@@ -129,7 +136,9 @@ fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Opt
         let gone = h.id(other);
         // Who died before the answer to its JOIN came is let in once, and excluded then.
         let Some(first) = views.iter().position(|(_, v)| v.contains(gone)) else { continue };
-        let after = |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(gone);
+        let was_installed = |id| h.facts_of(life).any(|(i, f)| i < end && passes(&f.what, id));
+        let after =
+            |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(gone) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
         let Some(excluded) = excluded else { continue };
         if let Some((_, v)) = views[excluded..].iter().find(|(_, v)| v.contains(gone)) {

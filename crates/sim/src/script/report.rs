@@ -80,6 +80,10 @@ fn is_significant(f: &Fact) -> bool {
         | What::Assembling(_)
         | What::Handles { .. }
         | What::RequestsPending(_)
+        | What::ToldOfSuspect(_)
+        | What::StateUnread { .. }
+        | What::ConnectedTo(_)
+        | What::Knows(_)
         | What::TokensOutstanding(_)
         | What::Phase(_) => false,
     }

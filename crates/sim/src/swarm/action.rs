@@ -20,6 +20,7 @@ impl Action {
             | Action::Slow(n, _)
             | Action::Appetite(n, _)
             | Action::Reset(n)
+            | Action::Strangers(n, _)
             | Action::Send(n, _)
             | Action::Call(n, _)
             | Action::Count(n, ..)
@@ -52,6 +53,7 @@ impl fmt::Display for Action {
             Action::Cut(from, to) => write!(f, "cut {from} > {to}"),
             Action::Heal => f.write_str("heal"),
             Action::Reset(n) => write!(f, "reset {n}"),
+            Action::Strangers(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
             Action::Call(from, call) => write_call(f, from, call),
             Action::Lock(n, lock, within, hold) => {

@@ -61,6 +61,8 @@ pub enum Action {
     Heal,
     /// Reset its connections.
     Reset(String),
+    /// Strangers send it random bytes so many times, and one of another cluster a packet.
+    Strangers(String, u32),
     /// Send a message.
     Send(String, Outgoing),
     /// Call methods of others.
@@ -139,8 +141,12 @@ impl Configuration {
         let mut padding = 0;
         if task.states {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0006);
-            // With STATE_TRANSFER a state goes into one message.
-            padding = draw.states() % (tuning.max_credits as usize / 2);
+            padding = draw.states();
+            tuning.state_window = draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
+            if tuning.state_window.is_none() {
+                // With STATE_TRANSFER a state goes into one message.
+                padding %= tuning.max_credits as usize / 2;
+            }
         }
         if task.locks {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
@@ -192,6 +198,8 @@ impl Draw {
             | Profile::Burst
             | Profile::Frozen
             | Profile::Star
+            | Profile::Apart
+            | Profile::Strangers
             | Profile::OneWay => lan,
             Profile::Lossy => lossy(1.0),
             Profile::Churn | Profile::Mixed if self.rng.chance(0.5) => lossy(0.4),
@@ -365,6 +373,11 @@ impl Draw {
             Profile::Burst => self.outages(),
             Profile::Frozen => self.frozen(),
             Profile::Star => self.stars(),
+            Profile::Apart => {
+                self.long_split();
+                self.churn(0, 2);
+            }
+            Profile::Strangers => self.strangers(),
             Profile::OneWay => {
                 self.one_way_cuts();
                 self.churn(2, 5);
@@ -412,6 +425,21 @@ impl Draw {
             let heal = (when + lasts).min(FAULTS_UNTIL);
             self.at(heal, Action::Heal);
             when = heal + self.within(Duration::from_millis(100), Duration::from_secs(12));
+        }
+    }
+
+    fn long_split(&mut self) {
+        let (when, groups) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.groups());
+        self.at(when, Action::Partition(groups));
+        let lasts = self.within(Duration::from_secs(60), Duration::from_secs(300));
+        self.at(FAULTS_UNTIL + lasts, Action::Heal);
+    }
+
+    fn strangers(&mut self) {
+        for _ in 0..self.rng.between(1, 20) {
+            let (when, name) = (self.within(Duration::ZERO, FAULTS_UNTIL), self.someone());
+            let times = self.rng.between(1, 30) as u32;
+            self.at(when, Action::Strangers(name, times));
         }
     }
 

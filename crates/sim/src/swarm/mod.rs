@@ -48,11 +48,16 @@ pub enum Profile {
     Frozen,
     /// For long times only one node is reached by all others, which do not reach each other.
     Star,
+    /// The network is split for longer than anything is repeated or remembered, and nodes come and go.
+    Apart,
+    /// A quiet network on which random bytes and packets of another cluster arrive. Nobody may be
+    /// suspected.
+    Strangers,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 11] = [
+    pub const ALL: [Profile; 13] = [
         Profile::Lan,
         Profile::Lossy,
         Profile::Churn,
@@ -64,6 +69,8 @@ impl Profile {
         Profile::Burst,
         Profile::Frozen,
         Profile::Star,
+        Profile::Apart,
+        Profile::Strangers,
     ];
 
     /// The profiles that a list of names stands for, separated by commas. `sends` is one name for
@@ -100,6 +107,8 @@ impl Profile {
             Profile::Burst => "burst",
             Profile::Frozen => "frozen",
             Profile::Star => "star",
+            Profile::Apart => "apart",
+            Profile::Strangers => "strangers",
         }
     }
 }

@@ -3,7 +3,9 @@
 
 use crate::cluster::transport_addresses;
 use crate::oracle::Windows;
+use rgroups_core::attributes::ByteSize;
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
 
@@ -65,6 +67,8 @@ pub struct Tuning {
     pub windows: Option<Windows>,
     /// The transport's `max_size`.
     pub max_size: u64,
+    /// `STATE.window`, where STATE stands in the place of STATE_TRANSFER.
+    pub state_window: Option<u64>,
 }
 
 /// The transports' default `max_size`.
@@ -109,6 +113,7 @@ impl Tuning {
             frag_size,
             windows,
             max_size,
+            state_window: None,
         }
     }
 
@@ -134,10 +139,14 @@ impl Tuning {
     /// The stack with these values.
     #[must_use]
     pub fn plan(&self, nodes: usize) -> StackPlan {
-        let base = match &self.windows {
+        let mut base = match &self.windows {
             None => self.with_credits(nodes),
             Some(w) => self.with_windows(nodes, w),
         };
+        if let Some(window) = self.state_window.filter(|_| base.find("STATE_TRANSFER").is_some()) {
+            let state = StateConfig { window: ByteSize(window), ..StateConfig::default() };
+            base = base.insert_above("STATE_TRANSFER", state).without("STATE_TRANSFER");
+        }
         let transport =
             ["UDP", "TCP", "SHARED_LOOPBACK"].into_iter().find(|t| base.find(t).is_some());
         base.with(transport.unwrap_or("UDP"), "max_size", &self.max_size.to_string())

@@ -126,7 +126,7 @@ fn conditions(c: &Configuration) -> Conditions {
         largest_message: c.largest as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
-        calm: matches!(c.task.profile, Profile::Lan),
+        calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
         // What is forwarded, what is called and what is given is charged too, and no ledger knows how much that is.
@@ -158,7 +158,11 @@ fn bounds(c: &Configuration) -> Bounds {
         merge_interval: MERGE_INTERVAL,
         merge_timeout: Duration::from_secs(5),
         retransmission: Duration::from_secs(1),
-        view_hold: if c.task.vsync { VIEW_SYNCHRONY_TIMEOUT * 3 } else { Duration::ZERO },
+        view_hold: if c.task.vsync || c.task.order {
+            VIEW_SYNCHRONY_TIMEOUT * 3
+        } else {
+            Duration::ZERO
+        },
     }
 }
 
@@ -246,6 +250,10 @@ impl Run {
             Action::Cut(from, to) => c.cut(from, to),
             Action::Heal => c.heal(),
             Action::Reset(name) => c.reset_connections(name),
+            Action::Strangers(name, times) => {
+                c.garbage(name, *times);
+                c.foreigner(name);
+            }
             Action::Partition(groups) => {
                 let names: Vec<Vec<&str>> =
                     groups.iter().map(|g| g.iter().map(String::as_str).collect()).collect();

@@ -39,6 +39,8 @@ pub(super) struct Account {
     pub(super) out: Outgoing,
     /// What we received from the peer.
     pub(super) inc: Incoming,
+    /// Whether the peer has our requests.
+    pub(super) requests: Transit,
 }
 
 impl Account {
@@ -46,6 +48,7 @@ impl Account {
     pub(super) fn new(terms: &Terms, epoch: u32, floored: bool) -> Self {
         Self {
             epoch,
+            requests: Transit::Arrived,
             floor: if floored { COST_FLOOR } else { 0 },
             out: Outgoing {
                 balance: terms.max,
@@ -61,7 +64,7 @@ impl Account {
                 pending: None,
                 learned: None,
                 last_grant: None,
-                grants: Grants::Arrived,
+                grants: Transit::Arrived,
             },
         }
     }
@@ -169,7 +172,7 @@ pub(super) struct Incoming {
     learned: Option<u64>,
     last_grant: Option<Time>,
     /// Whether the peer has what was granted.
-    pub(super) grants: Grants,
+    pub(super) grants: Transit,
 }
 
 /// A credit request that is not answered in full.
@@ -200,10 +203,10 @@ const QUIET: Duration = Duration::from_secs(1);
 /// How long a request waits to be looked at again.
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// The acknowledgement of grants. As long as one is on its way, the peer asks for what it has
-/// already: a one-way cut holds up grants for as long as it lasts.
+/// The acknowledgement of grants, or of requests: a one-way cut holds them up for as long as it lasts.
+/// While a grant is on its way, the peer asks for what it has already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Grants {
+pub(super) enum Transit {
     /// The peer has all of them.
     #[default]
     Arrived,
@@ -213,23 +216,23 @@ pub(super) enum Grants {
     Upto(i64),
 }
 
-impl Grants {
+impl Transit {
     /// Looks at the connection to the peer, if there is one: the highest numbers that were
-    /// acknowledged and sent. Answers whether all grants arrived.
+    /// acknowledged and sent. Answers whether all arrived.
     pub(super) fn look(&mut self, connection: Option<(i64, i64)>) -> bool {
         *self = match (*self, connection) {
-            (Grants::Unmarked, Some((_, sent))) => Grants::Upto(sent),
+            (Transit::Unmarked, Some((_, sent))) => Transit::Upto(sent),
             (same, Some(_)) => same,
             // Whatever was on its way is lost with the connection.
-            (_, None) => Grants::Arrived,
+            (_, None) => Transit::Arrived,
         };
-        if let (Grants::Upto(n), Some((acknowledged, sent))) = (*self, connection) {
+        if let (Transit::Upto(n), Some((acknowledged, sent))) = (*self, connection) {
             // A connection that has not come so far is another one.
             if acknowledged >= n || sent < n {
-                *self = Grants::Arrived;
+                *self = Transit::Arrived;
             }
         }
-        *self == Grants::Arrived
+        *self == Transit::Arrived
     }
 }
 
@@ -292,8 +295,8 @@ impl Incoming {
             (false, _, _) => Proof::Nothing,
             // Somebody who asks more often than that is not to wait for ever.
             (true, _, Some(same @ (Proof::At(_) | Proof::GrantOnItsWay(_)))) => same,
-            (true, Grants::Arrived, _) => Proof::At(now + QUIET),
-            (true, Grants::Unmarked | Grants::Upto(_), _) => Proof::GrantOnItsWay(now + RECHECK),
+            (true, Transit::Arrived, _) => Proof::At(now + QUIET),
+            (true, Transit::Unmarked | Transit::Upto(_), _) => Proof::GrantOnItsWay(now + RECHECK),
         };
         self.pending = Some(PendingRequest { remaining: amount, answered: false, proof });
         (found > 0).then(|| self.grant(0, now))
@@ -310,7 +313,7 @@ impl Incoming {
     /// The time came. Answers whether the open request proves that the account is out of step;
     /// `gap`: something of the peer was sent before and is missing here.
     pub(super) fn proves(&mut self, gap: bool, now: Time) -> bool {
-        let arrived = self.grants == Grants::Arrived;
+        let arrived = self.grants == Transit::Arrived;
         let Some(p) = &mut self.pending else { return false };
         let (proves, next) = match p.proof {
             Proof::Nothing => (false, Proof::Nothing),

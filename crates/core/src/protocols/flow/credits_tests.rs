@@ -1,7 +1,7 @@
 //! A pair of accounts on an imperfect network, against the rules that must hold at every instant
 //! (INVARIANTS E1, E2, E4, E7, E9).
 
-use super::credits::{Account, Grants, Terms};
+use super::credits::{Account, Terms, Transit};
 use crate::{Rng, Time};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -329,7 +329,7 @@ fn who_asks_again_and_again_does_not_wait_longer_for_it() {
 fn a_request_proves_nothing_while_a_grant_is_not_acknowledged() {
     let at = |s: u64| Time::ZERO + Duration::from_secs(s);
     let mut a = account();
-    a.inc.grants = Grants::Unmarked;
+    a.inc.grants = Transit::Unmarked;
     assert!(!a.inc.grants.look(Some((4, 5))));
     assert_eq!(a.inc.requested(700, at(10), &TERMS), None);
     assert!(!a.inc.proves(false, at(11)));
@@ -342,7 +342,7 @@ fn a_request_proves_nothing_while_a_grant_is_not_acknowledged() {
 #[test]
 fn with_its_connection_a_grant_is_lost() {
     for connection in [None, Some((0, 3))] {
-        let mut grants = Grants::Upto(7);
+        let mut grants = Transit::Upto(7);
         assert!(grants.look(connection));
     }
 }

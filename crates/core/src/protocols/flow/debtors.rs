@@ -6,6 +6,8 @@
 //! answer every question of failure detection: the coordinator is asked to go on without it.
 
 use super::control::FlowControl;
+use super::credits::Transit;
+use super::grants::connection;
 use super::{FlowSettings, SlowMember};
 use crate::{Cx, Dir, Event, Evidence, Time, TimerKey, Trace, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -83,9 +85,15 @@ impl FlowControl {
 
     pub(super) fn remind_again(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let asked = |m: &Uuid| self.accounts.get(m).is_some_and(|a| a.out.is_asked());
-        let owing: Vec<Uuid> =
-            self.blockers(None, local).into_iter().filter(|m| *m != local && asked(m)).collect();
+        let blockers = self.blockers(None, local);
+        let mut owing = Vec::new();
+        for (m, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local) {
+            // A request may arrive long after the wait has ended, and is believed all the same.
+            let travels = a.requests != Transit::Arrived && !a.requests.look(connection(*m, cx));
+            if travels || a.out.is_asked() && blockers.contains(m) {
+                owing.push(*m);
+            }
+        }
         if !owing.is_empty() {
             self.remind(owing, cx);
         }

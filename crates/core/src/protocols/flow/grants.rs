@@ -2,7 +2,7 @@
 //! requests are answered.
 
 use super::control::{FlowControl, RESYNC};
-use super::credits::{Account, Grants};
+use super::credits::{Account, Transit};
 use crate::batch::Marks;
 use crate::event::{WindowGauge, WindowKind};
 use crate::wire::{self, Body, Flags, Header, ProtId, header::FcHeader};
@@ -100,7 +100,7 @@ impl FlowControl {
             return true;
         }
         if let Some(a) = self.accounts.get_mut(&m) {
-            a.inc.grants = Grants::Unmarked;
+            a.inc.grants = Transit::Unmarked;
         }
         self.send_control(m, FcHeader::Replenish, bytes, cx);
         #[cfg(feature = "mutants")]
@@ -144,6 +144,9 @@ impl FlowControl {
         self.counters.requests_sent += 1;
         if m == cx.local() {
             return self.answer_request(m, bytes, cx);
+        }
+        if let Some(a) = self.accounts.get_mut(&m) {
+            a.requests = Transit::Unmarked;
         }
         self.send_control(m, FcHeader::CreditRequest, bytes, cx);
         false
@@ -194,11 +197,10 @@ impl FlowControl {
     /// Whether the grants to `m` that were on their way have arrived.
     fn look_for_acknowledgement(&mut self, m: Uuid, cx: &Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
-        if a.inc.grants == Grants::Arrived {
+        if a.inc.grants == Transit::Arrived {
             return;
         }
-        let connection = windows(cx).find(|w| w.peer == m && w.kind == WindowKind::UnicastSend);
-        a.inc.grants.look(connection.map(|w| (w.delivered, w.received)));
+        a.inc.grants.look(connection(m, cx));
     }
 
     /// Something of `from` is behind a gap. Fragments in reassembly are no reason to wait: those that
@@ -260,6 +262,12 @@ impl FlowControl {
 /// Whether admitted multicasts of this member, and those of others that are here, wait for a view.
 pub(super) fn multicasts_wait(cx: &Cx<'_>) -> bool {
     matches!(cx.ask_below(&Query::MulticastsWait), Some(Answer::Held(true)))
+}
+
+/// The highest numbers that were acknowledged and sent on the connection to `m`.
+pub(super) fn connection(m: Uuid, cx: &Cx<'_>) -> Option<(i64, i64)> {
+    let window = windows(cx).find(|w| w.peer == m && w.kind == WindowKind::UnicastSend);
+    window.map(|w| (w.delivered, w.received))
 }
 
 fn windows(cx: &Cx<'_>) -> impl Iterator<Item = WindowGauge> + use<> {

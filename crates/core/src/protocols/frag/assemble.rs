@@ -59,6 +59,10 @@ struct Assembly {
     total: i32,
     /// The first fragment without its payload: headers, flags and kind of the whole.
     first: Option<wire::Message>,
+    /// In whose stream of multicasts the first fragment is, and where.
+    begins: Option<(Uuid, i64)>,
+    /// The last fragment without its payload, if it overtook others: the whole takes its number.
+    last: Option<Box<wire::Message>>,
     /// Fragments below this one are in `whole`.
     next: i32,
     whole: Vec<u8>,
@@ -106,6 +110,7 @@ impl Assembler {
             return Outcome::Refused(DropReason::Duplicate);
         }
         if f.frag == 0 {
+            assembly.begins = m.numbered(src);
             let mut first = core::mem::take(&mut m.wire);
             first.body = match first.body {
                 Body::Nio { direct, .. } => Body::Nio { direct, bytes: None },
@@ -115,17 +120,21 @@ impl Assembler {
         }
         assembly.put(f.frag, if original.is_some() { Bytes::new() } else { part });
         if assembly.next < assembly.total {
+            if f.frag + 1 == f.total {
+                m.body = Body::Empty;
+                assembly.last = Some(Box::new(m.wire));
+            }
             let serial = assembly.serial;
             sender.pay(class, serial, receipt, settled);
             return Outcome::Absorbed;
         }
-        let Some(assembly) = sender.open.remove(&f.id) else {
+        let Some(mut assembly) = sender.open.remove(&f.id) else {
             unreachable!("it was there a moment ago")
         };
-        let serial = assembly.serial;
+        let (serial, last) = (assembly.serial, assembly.last.take());
         match assembly.finish(f.needs_deserialization, original) {
             Some(mut wire) => {
-                take_number(&mut wire, &m.wire);
+                take_number(&mut wire, last.as_deref().unwrap_or(&m.wire));
                 // What the last fragment owes is owed by the whole.
                 let mut whole = Message::from(wire);
                 whole.receipt = m.receipt;
@@ -184,14 +193,9 @@ impl Assembler {
         self.senders.keys().map(|m| self.bytes_of(*m)).sum()
     }
 
-    /// The ordered multicasts of which the beginning is there and the end is not.
-    pub(super) fn half_received(&self) -> BTreeSet<(Uuid, u32)> {
-        const ORDERED_MULTICAST: Class = (true, false);
-        let begun = |a: &&Assembly| a.class == ORDERED_MULTICAST && a.first.is_some();
-        let of = |(m, s): (&Uuid, &Sender)| -> Vec<(Uuid, u32)> {
-            s.open.values().filter(begun).map(|a| (*m, a.serial)).collect()
-        };
-        self.senders.iter().flat_map(of).collect()
+    /// Where the multicasts begin of which the beginning is there and something else is not.
+    pub(super) fn half_received(&self) -> BTreeSet<(Uuid, i64)> {
+        self.senders.values().flat_map(|s| s.open.values()).filter_map(|a| a.begins).collect()
     }
 
     /// How many messages are unfinished.
@@ -209,6 +213,8 @@ impl Sender {
                 serial,
                 total: f.total,
                 first: None,
+                begins: None,
+                last: None,
                 next: 0,
                 whole: Vec::new(),
                 ahead: BTreeMap::new(),

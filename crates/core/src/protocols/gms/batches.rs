@@ -41,6 +41,11 @@ impl Gms {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
             };
+            if self.follows_waiting_merge(src, &h, &m) {
+                m.headers.put(ProtId::GMS, Header::Gms(h));
+                self.set_behind_merge(src, m, cx);
+                continue;
+            }
             let before = self.view.as_deref().map(|v| v.id);
             let mut earlier = core::mem::replace(&mut pass, batch.like());
             if !earlier.is_empty() && !self.is_member(src) {

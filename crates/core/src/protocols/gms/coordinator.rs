@@ -106,7 +106,8 @@ impl Gms {
 
     /// Makes and announces the next view, if there is something to do and nothing to wait for.
     pub(super) fn process_requests(&mut self, cx: &mut Cx<'_>) {
-        if self.acks.is_some() || self.merging.is_some() || !self.acts(cx.local()) {
+        let merges = self.merging.is_some() || self.waiting_merge().is_some();
+        if self.acks.is_some() || merges || !self.acts(cx.local()) {
             return;
         }
         let Some(view) = self.latest().cloned() else { return };

@@ -24,19 +24,29 @@ pub(super) enum Windows {
     Set(Digest),
     /// Merged members jump to where the others are.
     Merge(Digest),
-    /// These members jump: they were merged by a view that another one replaced before it was
-    /// installed here.
-    Jump(Digest),
 }
 
 /// Whether `m` and this member were together all the time before the merge: their windows go on
 /// where they are, for neither has discarded what the other may still lack. To jump forward would
 /// lose what one of them sent and the other has not received yet.
-pub(super) fn stayed_together(m: Uuid, local: Uuid, previous: &View, merged: &View) -> bool {
-    let ours = |s: &&View| s.contains(m) || s.contains(local);
+///
+/// This member may be listed under a view that it has missed. The others take it for one of them all the
+/// same, and so it is, unless it was dropped and merged again unawares. That takes two views, and an
+/// earlier merge to which it has contributed (`missed_merges`).
+fn stayed_together(
+    m: Uuid,
+    local: Uuid,
+    previous: &View,
+    merged: &View,
+    missed_merges: bool,
+) -> bool {
+    let continues = |s: &View| {
+        let ahead = s.id.id.saturating_sub(previous.id.id);
+        s.id == previous.id || ahead == 1 || ahead > 1 && !missed_merges
+    };
     previous.contains(m)
-        && merged.subgroups.iter().any(|s| s.id == previous.id)
-        && merged.subgroups.iter().filter(ours).all(|s| s.id == previous.id)
+        && merged.together(local, m)
+        && merged.subgroups.iter().filter(|s| s.contains(local)).all(continues)
 }
 
 /// Whether an ordinary view continues another one than ours. What continues ours begins with one of our
@@ -204,7 +214,7 @@ impl Gms {
         match &windows {
             Windows::Follow => self.welcomes.retain(|m, _| view.contains(*m)),
             // The windows are not those that the joiners were told of.
-            Windows::Set(_) | Windows::Merge(_) | Windows::Jump(_) => self.welcomes.clear(),
+            Windows::Set(_) | Windows::Merge(_) => self.welcomes.clear(),
         }
         self.repaired = false;
         self.note_excluded(previous.as_deref(), &view);
@@ -212,10 +222,12 @@ impl Gms {
         match windows {
             Windows::Follow => {}
             Windows::Set(digest) => cx.raise(Dir::Down, Event::SetDigest(digest)),
-            Windows::Jump(digest) => cx.raise(Dir::Down, Event::MergeDigest(digest)),
             Windows::Merge(digest) => {
+                let missed = core::mem::take(&mut self.contributions) > 1;
                 let (together, apart): (Vec<_>, Vec<_>) = digest.iter().partition(|(m, _)| {
-                    previous.as_deref().is_some_and(|p| stayed_together(*m, cx.local(), p, &view))
+                    previous
+                        .as_deref()
+                        .is_some_and(|p| stayed_together(*m, cx.local(), p, &view, missed))
                 });
                 cx.raise(Dir::Down, Event::MergeDigest(apart.into_iter().collect()));
                 cx.raise(Dir::Down, Event::SentSoFar(together.into_iter().collect()));

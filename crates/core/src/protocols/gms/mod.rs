@@ -91,8 +91,8 @@ attributes! {
         leave_retry_interval: Duration = Duration::from_millis(200),
         /// Whether members that install the same two views one after the other deliver the same
         /// between them, of every sender; see docs/view-synchrony.md. In force where all members of
-        /// the new view want it. Needs NAKACK2. Default false. Not in JGroups, which has FLUSH until
-        /// version 4.
+        /// the new view want it. Needs NAKACK2. Default false; a stack with SEQUENCER wants it in any
+        /// case. Not in JGroups, which has FLUSH until version 4.
         view_synchrony: bool = false,
         /// How long a silent member may hold up a synchronous change of the view before it is
         /// suspected; after three times as long the view is installed without agreement. Default 5 s.
@@ -163,6 +163,8 @@ pub struct Gms {
     merge_counter: i32,
     /// Until when a merge that this member was asked to contribute to may end.
     merge_expected_until: Time,
+    /// To how many merges it has contributed since it installed the view of one.
+    contributions: u64,
     held: Held,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
@@ -218,6 +220,7 @@ impl Gms {
             merging: None,
             merge_counter: 0,
             merge_expected_until: Time::ZERO,
+            contributions: 0,
             held: Held::new(limits),
             excluded: BTreeSet::new(),
             welcomes: BTreeMap::new(),
@@ -306,7 +309,9 @@ impl Gms {
         if kept.is_empty() {
             return;
         }
-        let old_epoch = self.excluded.contains(&src) && cx.now >= self.merge_expected_until;
+        let comes_back = cx.now < self.merge_expected_until
+            || self.waiting_merge().is_some_and(|v| v.contains(src));
+        let old_epoch = self.excluded.contains(&src) && !comes_back;
         let refused = match self.role {
             Role::Idle | Role::Left => true,
             _ => old_epoch,
@@ -338,7 +343,9 @@ impl Gms {
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
         let local = cx.local();
         for s in list.iter().filter(|s| s.member != local) {
-            if self.is_member(s.member) && self.requests.suspect(s.member, cx.now) {
+            // Who came with a view that was skipped here is only in the one that waits.
+            let awaited = self.latest().is_some_and(|v| v.contains(s.member));
+            if (self.is_member(s.member) || awaited) && self.requests.suspect(s.member, cx.now) {
                 cx.tell(AppEvent::Suspected(*s));
                 self.stop_waiting_for(s.member, cx);
                 self.replace_what_waits_for(s.member, cx);
@@ -500,6 +507,10 @@ impl Protocol for Gms {
             Query::MergeRunning => Some(Answer::MergeRunning(self.merging.is_some())),
             Query::HoldRoom { from, coming, coming_in_all } => {
                 Some(Answer::Bytes(self.held.room(*from, *coming, *coming_in_all)))
+            }
+            Query::Joins(m) => {
+                let comes = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
+                Some(Answer::Held(comes && !self.is_member(*m)))
             }
             Query::HeldForView(from) => {
                 Some(Answer::Held(self.held.holds(*from) || self.sets_behind_view(*from)))

@@ -3,14 +3,17 @@
 //!
 //! Until then the installed view stays. What the sender of the new view multicasts behind it waits
 //! here. A still newer view replaces the waiting one, which then is never installed at this member.
+//! But a merged view is not skipped, for nothing else tells the layers above and the application that
+//! members were apart: what follows it waits behind it (decision 041).
 
 use super::Gms;
 use super::last_merge::LastMerge;
-use super::member::{Windows, stayed_together};
+use super::member::Windows;
 use super::payload;
 use super::synchrony::is_synchronous;
-use crate::wire::SeqnoPair;
-use crate::{Batch, Cx, Digest, Dir, Event, Message, Uuid, View, ViewId, tag};
+use crate::wire::header::{GmsHeader, GmsKind};
+use crate::wire::{ProtId, SeqnoPair};
+use crate::{Batch, Cx, Dir, Event, Message, Uuid, View, ViewId, tag};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,7 +37,7 @@ impl Pending {
     pub(super) fn digests(&self) -> u64 {
         match &self.windows {
             Windows::Follow => 0,
-            Windows::Set(_) | Windows::Merge(_) | Windows::Jump(_) => 1,
+            Windows::Set(_) | Windows::Merge(_) => 1,
         }
     }
 
@@ -58,12 +61,28 @@ impl Gms {
     /// Where the window of `m` will begin, which came with the view that waits, or with one that it
     /// replaced: there is none yet. A joiner begins at the start.
     pub(super) fn beginning_of(&self, m: Uuid) -> Option<SeqnoPair> {
-        let pending = self.pending.as_ref().filter(|_| !self.is_member(m))?;
-        match &pending.windows {
-            Windows::Follow => Some(SeqnoPair::default()),
-            Windows::Set(digest) | Windows::Merge(digest) => digest.get(m),
-            Windows::Jump(digest) => Some(digest.get(m).unwrap_or_default()),
+        (self.pending.is_some() && !self.is_member(m)).then(SeqnoPair::default)
+    }
+
+    /// The view that waits, if it is a merged one.
+    pub(super) fn waiting_merge(&self) -> Option<&View> {
+        self.pending.as_ref().map(Pending::view).filter(|v| v.is_merge())
+    }
+
+    /// Whether this announces a view that comes after the merged one that waits.
+    pub(super) fn follows_waiting_merge(&self, src: Uuid, h: &GmsHeader, m: &Message) -> bool {
+        let merged = self.waiting_merge().filter(|v| h.kind == GmsKind::View && v.contains(src));
+        merged.is_some_and(|v| payload::read_view(&m.body).is_some_and(|a| a.id().id > v.id.id))
+    }
+
+    /// Keeps such an announcement, and what is multicast behind it, until the merged view is installed.
+    pub(super) fn set_behind_merge(&mut self, src: Uuid, announcement: Message, cx: &mut Cx<'_>) {
+        let Some(pending) = self.pending.as_mut() else { return };
+        if announcement.is_multicast() {
+            pending.announcers.insert(src);
         }
+        pending.waiting.push(Batch::of(src, announcement));
+        cx.raise(Dir::Down, Event::ViewOvertaken);
     }
 
     /// Whether `m` is in the installed view and not in the one that waits.
@@ -92,7 +111,7 @@ impl Gms {
     pub(super) fn adopt(
         &mut self,
         view: Arc<View>,
-        mut windows: Windows,
+        windows: Windows,
         from: Uuid,
         ack_to: Option<Uuid>,
         cx: &mut Cx<'_>,
@@ -114,13 +133,12 @@ impl Gms {
             if let Some(to) = old.ack_to {
                 cx.send_down(payload::view_ack(to));
             }
-            if matches!(windows, Windows::Follow) {
-                windows = self.jump_of(old.windows, &old.view, &view, cx.local());
-            }
             announcers = old.announcers;
             // What those sent that are excluded now belongs to their tails; before a synchronous
             // change everything does that was delivered below.
-            for batch in old.waiting {
+            for mut batch in old.waiting {
+                // Views that continue a merge which has come to nothing here.
+                batch.retain(|m| m.headers.get(ProtId::GMS).is_none());
                 match view.contains(batch.src) && !is_synchronous(&view) {
                     true => waiting.push(batch),
                     false => cx.deliver_up(batch),
@@ -151,19 +169,9 @@ impl Gms {
         if waiting.is_some() && self.acks.as_ref().map(|a| a.view) == waiting {
             self.end_round(cx);
         }
-    }
-
-    /// What a merged view that is never installed here still means for the windows of those that stay
-    /// in the view that replaces it.
-    fn jump_of(&self, skipped: Windows, merged: &View, view: &View, local: Uuid) -> Windows {
-        let current = self.view.as_deref();
-        let together = |m| current.is_some_and(|v| stayed_together(m, local, v, merged));
-        let digest: Digest = match skipped {
-            Windows::Merge(digest) => digest.iter().filter(|(m, _)| !together(*m)).collect(),
-            Windows::Jump(digest) => digest,
-            Windows::Follow | Windows::Set(_) => return Windows::Follow,
-        };
-        Windows::Jump(digest.iter().filter(|(m, _)| view.contains(*m)).collect())
+        if self.waiting_merge().is_some_and(|v| v.contains(m)) {
+            cx.raise(Dir::Down, Event::ViewOvertaken);
+        }
     }
 
     /// Our own announcement of the view `id` came back: what we multicast behind it comes now.
@@ -180,7 +188,7 @@ impl Gms {
             self.say_not_synchronous(id, cx);
         }
         self.install(pending.view, pending.windows, pending.ack_to, cx);
-        pending.waiting.into_iter().for_each(|batch| cx.deliver_up(batch));
+        pending.waiting.into_iter().for_each(|batch| cx.up_again(batch));
     }
 
     /// Whether a batch of this kind was sent behind the view that waits.
@@ -203,7 +211,7 @@ impl Gms {
     /// Keeps a message until the view that waits is installed.
     pub(super) fn set_behind_view(&mut self, src: Uuid, m: Message) {
         let Some(pending) = self.pending.as_mut() else { return };
-        match pending.waiting.last_mut().filter(|b| b.src == src) {
+        match pending.waiting.last_mut().filter(|b| b.src == src && b.multicast && !b.oob) {
             Some(last) => last.push(m),
             None => {
                 let mut batch = Batch::new(src, true, false);
@@ -220,15 +228,13 @@ mod tests {
     use crate::protocols::gms::GmsConfig;
     use crate::testkit::{id, view};
 
-    const AT_SEVEN: SeqnoPair = SeqnoPair { delivered: 7, received: 7 };
-
     /// In a view of 1 and 2, where one with 3 and 4 waits.
-    fn waiting(windows: Windows) -> Gms {
+    fn waiting() -> Gms {
         let mut gms = Gms::new(GmsConfig::default());
         gms.view = Some(view(1, &[1, 2]));
         gms.pending = Some(Pending {
             view: view(2, &[1, 2, 3, 4]),
-            windows,
+            windows: Windows::Follow,
             ack_to: None,
             announcers: BTreeSet::new(),
             waiting: Vec::new(),
@@ -237,33 +243,15 @@ mod tests {
         gms
     }
 
-    fn digest(of: &[u64]) -> Digest {
-        of.iter().map(|m| (id(*m), AT_SEVEN)).collect()
-    }
-
     #[test]
     fn joiners_of_a_waiting_view_begin_at_the_start() {
-        let gms = waiting(Windows::Follow);
+        let gms = waiting();
         assert_eq!(gms.beginning_of(id(3)), Some(SeqnoPair::default()));
     }
 
     #[test]
-    fn members_that_a_waiting_merge_brings_begin_where_it_says() {
-        let gms = waiting(Windows::Merge(digest(&[1, 2, 3])));
-        assert_eq!(gms.beginning_of(id(3)), Some(AT_SEVEN));
-        assert_eq!(gms.beginning_of(id(4)), None, "of whom it says nothing nobody knows");
-    }
-
-    #[test]
-    fn members_of_a_skipped_merge_begin_where_it_said_and_joiners_after_it_at_the_start() {
-        let gms = waiting(Windows::Jump(digest(&[3])));
-        assert_eq!(gms.beginning_of(id(3)), Some(AT_SEVEN));
-        assert_eq!(gms.beginning_of(id(4)), Some(SeqnoPair::default()));
-    }
-
-    #[test]
     fn who_is_in_the_installed_view_has_begun() {
-        let gms = waiting(Windows::Merge(digest(&[1, 2, 3, 4])));
+        let gms = waiting();
         assert_eq!(gms.beginning_of(id(2)), None);
     }
 }

@@ -53,6 +53,7 @@ impl Gms {
             .collect();
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
+        self.contributions += 1;
         cx.raise(Dir::Down, Event::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2));
         let alone = members.len() == 1;
         if !alone {
@@ -80,6 +81,7 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         }
         if merging {
+            self.contributions += 1;
             self.merge_expected_until = cx.now + self.config.merge_timeout * 2;
         }
         self.counters.merge_digests += 1;

@@ -51,6 +51,7 @@ impl Gms {
             && id.creator != src
             && !theirs.is_merge()
             && self.merging.is_none()
+            && self.waiting_merge().is_none()
             && !matches!(self.role, Role::Leaving(_))
     }
 

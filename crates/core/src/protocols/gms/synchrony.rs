@@ -30,7 +30,7 @@ impl Gms {
 
     /// What is said before a view that follows `previous`.
     pub(super) fn check_synchrony(&mut self, previous: &View, view: &View, cx: &mut Cx<'_>) {
-        if tag::synchronizes(cx.local()) && previous.id != view.id && !is_synchronous(view) {
+        if self.config.view_synchrony && previous.id != view.id && !is_synchronous(view) {
             self.say_not_synchronous(view.id, cx);
         }
     }
@@ -50,7 +50,7 @@ impl Gms {
         let Some(Answer::Digest(own)) = cx.ask_below(&Query::Digest) else { return None };
         let given = match windows {
             Windows::Set(digest) => return Some(digest.clone()),
-            Windows::Merge(digest) | Windows::Jump(digest) => Some(digest),
+            Windows::Merge(digest) => Some(digest),
             Windows::Follow => None,
         };
         let entry = |m| {

@@ -282,6 +282,13 @@ impl Window {
         matches!(self.slots.get(seqno), Some(Slot::Held(_) | Slot::Delivered(_)))
     }
 
+    /// Whether something was delivered out of turn, beyond the delivered mark.
+    pub(crate) fn is_ahead(&self) -> bool {
+        let beyond = 1..=self.received.wrapping_sub(self.delivered);
+        let mut slots = beyond.filter_map(|i| self.slots.get(self.delivered.wrapping_add(i)));
+        slots.any(|s| matches!(s, Slot::Delivered(_) | Slot::Spent))
+    }
+
     /// Whether the out-of-band message `seqno` waits.
     pub(crate) fn holds_oob(&self, seqno: i64) -> bool {
         let oob = |kept: &Kept| kept.flags().contains(Flags::OOB);

@@ -48,7 +48,7 @@ crate::attributes! {
 /// Ids have 14 bits; with half of them in use further sends wait, so that a late acknowledgement
 /// meets a free id and not somebody else's.
 const ID_MASK: u16 = 0x3fff;
-const MAX_OUTSTANDING: usize = 0x2000;
+pub(crate) const MAX_OUTSTANDING: usize = 0x2000;
 
 const REMIND: TimerKey = TimerKey(u64::MAX);
 /// Senders are told what is here and waits for the application.

@@ -107,7 +107,7 @@ impl Rsvp {
         let loops = !msg.hints.contains(Hints::DONT_LOOPBACK);
         let subset = request.to.filter(|_| msg.is_multicast());
         let mut awaited: Vec<Uuid> = match (&subset, dest) {
-            (Some(to), _) => to.iter().copied().filter(|m| cx.is_member(*m)).collect(),
+            (Some(to), _) => to.to_vec(),
             (None, Some(d)) => [d].into(),
             (None, None) => {
                 cx.group().members().iter().copied().filter(|m| loops || *m != local).collect()
@@ -115,6 +115,8 @@ impl Rsvp {
         };
         awaited.sort_unstable();
         awaited.dedup();
+        // Of those that it names, some may have left while it waited above.
+        let left = awaited.extract_if(.., |m| subset.is_some() && !cx.is_member(*m)).collect();
         if subset.is_some() && msg.hints.contains(Hints::DONT_BLOCK) {
             let by = without_room(&awaited, msg, cx);
             if !by.is_empty() {
@@ -149,7 +151,7 @@ impl Rsvp {
                 acknowledged: Vec::new(),
                 by_stability: Vec::new(),
                 failed: Vec::new(),
-                left: Vec::new(),
+                left,
                 unadmitted: if background { 0 } else { copies },
                 admitted: background,
             },

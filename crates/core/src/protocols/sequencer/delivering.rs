@@ -9,9 +9,13 @@ use super::seen::Seen;
 use crate::protocols::reliable::multicast_number;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Address, Decode, Header, ProtId, Reader};
-use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, tag};
+use crate::{
+    Answer, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Message, Pool, Query, Receipt,
+    Trace, Uuid, View, tag,
+};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// What was delivered, and what waits to be.
@@ -21,6 +25,9 @@ pub(super) struct Delivering {
     accounts: Accounts,
     /// Ordered by members that are not the sequencer of the installed view: of a later one.
     early: BTreeMap<Uuid, Vec<Message>>,
+    /// The stream of the sequencer from the first message of a member that joined with a view which this
+    /// one has skipped: it waits for the view that contains that member.
+    beyond: Vec<Message>,
     /// Who ordered before this view and does not any more.
     former: BTreeSet<Uuid>,
 }
@@ -86,6 +93,7 @@ impl Delivering {
             seen: Seen::new(window),
             accounts: Accounts::default(),
             early: BTreeMap::new(),
+            beyond: Vec::new(),
             former: BTreeSet::new(),
         }
     }
@@ -117,10 +125,24 @@ impl Delivering {
         self.former = ordered.filter(|m| *m != next).collect();
     }
 
+    /// What a sequencer had ordered when a merge relieved it leaves in the merged view and looks early.
+    /// Its senders have forwarded it again; once that is delivered, it must not keep its credit.
+    fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
+        let seen = &self.seen;
+        self.early.retain(|src, messages| {
+            let done = |(of, seqno)| seen.has(of, seqno);
+            let outdated =
+                messages.iter().take_while(|m| origin(*src, m).is_some_and(done)).count();
+            messages.drain(..outdated).for_each(|m| settle(*src, m.receipt, cx));
+            !messages.is_empty()
+        });
+    }
+
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         for (src, messages) in core::mem::take(&mut self.early) {
             messages.iter().for_each(|m| settle(src, m.receipt, cx));
         }
+        self.beyond.clear();
         self.former.clear();
     }
 }
@@ -165,7 +187,31 @@ impl Sequencer {
                 settle(src, m.receipt, cx);
             }
         }
+        self.delivering.drop_outdated(cx);
         self.pump(cx);
+    }
+
+    /// Tells of the view that follows `before`, and delivers what waited for its joiners. Messages of
+    /// those that it excludes cannot follow it, and that is said.
+    pub(super) fn deliver_view(
+        &mut self,
+        before: Option<&View>,
+        view: &Arc<View>,
+        cx: &mut Cx<'_>,
+    ) {
+        let beyond = core::mem::take(&mut self.delivering.beyond);
+        let before = before.unwrap_or(view);
+        let src = before.coordinator();
+        let senders: BTreeSet<Uuid> =
+            beyond.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
+        let of: Vec<Uuid> =
+            senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
+        if !of.is_empty() {
+            cx.trace(|| Trace::TailUnknown { of: of.clone() });
+            cx.tell(AppEvent::TailUnknown { of });
+        }
+        cx.raise(Dir::Up, Event::View(Arc::clone(view)));
+        self.deliver_all(src, beyond, cx);
     }
 
     /// What the sequencer of the view that is installed now has ordered in it before.
@@ -199,7 +245,9 @@ impl Sequencer {
 
     /// Delivers what `src` has ordered; `room`: how many messages may follow.
     fn deliver(&mut self, src: Uuid, mut m: Message, room: usize, run: &mut Run, cx: &mut Cx<'_>) {
-        self.counters.received_broadcasts += 1;
+        if !self.delivering.beyond.is_empty() && self.sequencer() == Some(src) {
+            return self.delivering.beyond.push(m);
+        }
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
         let SequencerHeader { kind, seqno, flush_ack } = *h;
         let receipt = m.receipt;
@@ -209,6 +257,9 @@ impl Sequencer {
                 (src, m)
             }
             SequencerKind::WrappedBcast => match unwrap(&m) {
+                Some((sender, _)) if joins(sender, cx) && self.sequencer() == Some(src) => {
+                    return self.delivering.beyond.push(m);
+                }
                 Some((sender, inner)) => {
                     let mut inner = Message::from(inner);
                     inner.receipt = self.receipt(src, sender, receipt);
@@ -225,6 +276,7 @@ impl Sequencer {
                 return settle(src, receipt, cx);
             }
         };
+        self.counters.received_broadcasts += 1;
         let own = sender == cx.local();
         let returned = own.then(|| self.take_returned(seqno, flush_ack, cx));
         let member = self.view.as_ref().is_some_and(|v| v.contains(sender));
@@ -253,6 +305,18 @@ impl Sequencer {
         let epoch = self.delivering.accounts.number(src, receipt.epoch);
         Receipt { pool: Pool::Ordered, epoch, ..receipt }
     }
+}
+
+/// Whether `m` is no member yet, and will be with the view that waits.
+fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
+    !cx.is_member(m) && matches!(cx.ask_below(&Query::Joins(m)), Some(Answer::Held(true)))
+}
+
+/// Who sent what `src` has ordered, and under which number of its own.
+fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
+    let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
+    let sender = if h.kind == SequencerKind::Bcast { src } else { unwrap(m)?.0 };
+    Some((sender, h.seqno))
 }
 
 /// The message that was forwarded, and who sent it.

@@ -207,21 +207,14 @@ impl Own {
         (self.left, self.waiting_bytes) = (0, 0);
     }
 
-    /// Number and message of the first that has not left, as the sequencer multicasts it. Whose own
-    /// copy is unwanted will not come back.
+    /// Number and message of the first that has not left, as the sequencer multicasts it. It comes back
+    /// even if its sender wants no copy: only that shows that it was ordered in this view.
     pub(super) fn broadcast_next(&self) -> Option<Message> {
         let sent = self.next()?;
         let header = Sequencer::header(SequencerKind::Bcast, sent.seqno, false);
-        Some(sent.message.clone().with_header(ProtId::SEQUENCER, header).into())
-    }
-
-    /// The message that [`Own::admitted`] has just counted does not come back to its sender.
-    pub(super) fn forget_unwanted(&mut self) {
-        let Some(at) = self.left.checked_sub(1) else { return };
-        if self.messages[at].message.hints.contains(Hints::DONT_LOOPBACK) {
-            self.messages.remove(at);
-            self.left = at;
-        }
+        let mut m = sent.message.clone().with_header(ProtId::SEQUENCER, header);
+        m.hints -= Hints::DONT_LOOPBACK;
+        Some(m.into())
     }
 }
 

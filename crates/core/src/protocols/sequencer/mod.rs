@@ -213,12 +213,12 @@ impl Sequencer {
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         let local = cx.local();
         let former = self.sequencer();
-        self.view = Some(Arc::clone(view));
+        let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
         self.delivering.enter(former, view);
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
-        cx.raise(Dir::Up, Event::View(Arc::clone(view)));
+        self.deliver_view(before.as_deref(), view, cx);
         // A sequencer from which a merge brings us back has heard nothing meanwhile.
         if former != Some(next) || view.reunites(local, next) {
             if let Some(InLine { what: Waits::Forwarded(f), .. }) = self.in_line.take() {
@@ -365,12 +365,7 @@ impl Protocol for Sequencer {
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
         let Some(InLine { what, .. }) = self.in_line.take_if(|l| l.key == key) else { return };
         match (what, how) {
-            (Waits::Own, Ok(())) => {
-                self.own.admitted(cx);
-                if self.orders(cx.local()) {
-                    self.own.forget_unwanted();
-                }
-            }
+            (Waits::Own, Ok(())) => self.own.admitted(cx),
             // The sequencer is gone: the next one gets it.
             (Waits::Own, Err(SendRefusal::NotMember(_) | SendRefusal::Closed)) => {}
             // Another view comes: it is the first in it.

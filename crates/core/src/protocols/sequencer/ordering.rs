@@ -270,7 +270,6 @@ impl Sequencer {
                     }
                     cx.send_down(m);
                     self.own.admitted(cx);
-                    self.own.forget_unwanted();
                 }
                 Turn::Of(mut f) => {
                     let m = f.broadcast();

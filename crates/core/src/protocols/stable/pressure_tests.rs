@@ -159,3 +159,20 @@ fn small_messages_fill_the_own_window_and_are_reported_alike() {
     c.run(Duration::from_secs(3));
     assert_eq!(c.delivered[2].len(), 4000);
 }
+
+#[test]
+fn a_report_that_falls_into_a_suspension_is_made_after_it() {
+    use crate::protocols::suspensions::Suspension;
+    let mut c = trio();
+    // No report of another member reminds the coordinator of its own.
+    c.lose = Box::new(|_, _, m| kind(m).is_some());
+    c.members[0].event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(60)));
+    for _ in 0..200 {
+        c.cast(0, 1000, 1);
+    }
+    c.run(Duration::from_millis(900));
+    assert_eq!(c.gauge(0, "STABLE", "stable_sent"), 0);
+    c.members[0].event_down(Event::ResumeStable(Suspension::View));
+    c.run(Duration::from_millis(200));
+    assert_eq!(c.gauge(0, "STABLE", "stable_sent"), 1);
+}

@@ -188,6 +188,10 @@ impl StateTransfer {
         self.attempts += 1;
         self.counters.requests_sent += 1;
         cx.trace(|| Trace::State { what: "asked", with: provider });
+        // Of those who have joined since the call began the application has nothing.
+        for m in a.held.highest().into_keys() {
+            a.had.set(m, a.had.get(m).unwrap_or_default());
+        }
         // A member of this toolkit waits until it has what we have.
         let had = tag::is_rgroups(provider).then_some(&a.had);
         let dialect = self.settings.dialect;
@@ -263,10 +267,10 @@ impl StateTransfer {
         self.counters.states_received += 1;
         cx.trace(|| Trace::State { what: "received", with: src });
         let contains: Vec<(Uuid, i64)> = digest.iter().map(|(m, p)| (m, p.delivered)).collect();
-        // Who has left since is in no digest any more, but the state contains all that came of it.
-        let left = a.had.iter().map(|(m, _)| m);
-        let left = left.filter(|m| digest.get(*m).is_none() && !cx.is_member(*m));
-        self.contained.set(contains.iter().copied().chain(left.map(|m| (m, i64::MAX))));
+        // Of who has left since, a provider of JGroups says nothing: its state contains all that came.
+        let untold = |m: Uuid| a.had.get(m).is_some() && digest.get(m).is_none();
+        let left = a.held.highest().into_iter().filter(|(m, _)| untold(*m) && !cx.is_member(*m));
+        self.contained.set(contains.iter().copied().chain(left));
         let fetched = FetchedState { provider: src, state, contains };
         cx.answer_fetch(a.call.op, Ok(Some(fetched)));
         self.release(a.held, cx);
@@ -312,14 +316,10 @@ impl StateTransfer {
     /// A view: it waits with the messages, and may be without the member that is asked.
     pub(super) fn fetch_in_view(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) -> Flow {
         match &mut self.fetch {
-            Fetch::Idle => {
-                self.contained.view(view);
-                Flow::Pass
-            }
+            Fetch::Idle => Flow::Pass,
             // The view goes up, and with it the time before the state ends.
             Fetch::Waiting(call) => {
                 let call = call.clone();
-                self.contained.view(view);
                 self.start(call, cx);
                 Flow::Pass
             }
@@ -420,10 +420,7 @@ impl StateTransfer {
                     self.leave_out(&mut batch, cx);
                     cx.deliver_up(batch);
                 }
-                Item::View(view) => {
-                    self.contained.view(&view);
-                    cx.raise(Dir::Up, Event::View(view));
-                }
+                Item::View(view) => cx.raise(Dir::Up, Event::View(view)),
             }
         }
     }

@@ -55,6 +55,18 @@ impl Held {
         over
     }
 
+    /// The highest number that waits of each sender.
+    pub(super) fn highest(&self) -> BTreeMap<Uuid, i64> {
+        let mut highest = BTreeMap::new();
+        for item in &self.items {
+            let Item::Messages(batch) = item else { continue };
+            for (of, n) in batch.messages().iter().filter_map(|m| m.numbered(batch.src)) {
+                highest.entry(of).and_modify(|most| *most = n.max(*most)).or_insert(n);
+            }
+        }
+        highest
+    }
+
     /// Everything, in order.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.items.into_iter()
@@ -66,14 +78,13 @@ impl Held {
     }
 }
 
-/// Up to where a state contains the ordered multicasts of each sender.
+/// Up to where a state contains the multicasts of each sender. Views change nothing in it: who has left may
+/// come back by a merge, and with messages that the state contains.
 #[derive(Debug, Default)]
 pub(super) struct Contained {
     upto: BTreeMap<Uuid, i64>,
     /// Of whom something came that is not contained.
     passed: Vec<Uuid>,
-    /// The members of the last view, to see who has left.
-    members: Vec<Uuid>,
 }
 
 impl Contained {
@@ -85,15 +96,6 @@ impl Contained {
 
     pub(super) fn clear(&mut self) {
         *self = Self::default();
-    }
-
-    /// Whoever has left the view sends nothing more that the state contains. A member that is not
-    /// in it yet may still come: the provider knew it earlier than we do.
-    pub(super) fn view(&mut self, view: &View) {
-        for m in self.members.iter().filter(|m| !view.contains(**m)) {
-            self.upto.remove(m);
-        }
-        self.members = view.members.to_vec();
     }
 
     /// What was delivered by this member, and what came with its state and was not delivered yet.

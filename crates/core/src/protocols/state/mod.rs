@@ -5,8 +5,7 @@
 //! exactly what the digest says when it reads the request ([`serve`]). The member that asks holds
 //! back multicasts and views from its question on; of those that the state contains it drops what is
 //! held and what still comes, the others go up after the state ([`fetch`]). No window is moved, so
-//! nothing has to be sent again, and the cut is exact for ordered multicasts. Out-of-band multicasts
-//! have no place in the order: the state may contain one that arrives all the same.
+//! nothing has to be sent again, and the cut is exact; [`cut`] says when it can be made.
 //!
 //! The state travels in one message (STATE_TRANSFER), in parts of which no more are on their way
 //! than the reader has room for (STATE: [`outgoing`], [`receive`]), or over a connection that the
@@ -15,6 +14,7 @@
 //! JGroups members are served and asked in the same way; they replace their windows by the digest.
 
 mod config;
+mod cut;
 mod dialect;
 mod fetch;
 mod held;

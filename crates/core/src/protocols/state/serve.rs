@@ -1,17 +1,16 @@
 //! The member that is asked for its state.
 //!
-//! A request waits until this member has delivered what the asking one already had, and until the
-//! large multicasts that had arrived in part by then are complete: the asking member may have
-//! joined in the middle of one and can never put it together, so the state must contain it. Both
-//! waits end by time. So does a third: a member that is itself given a state has nothing to give before
-//! that is over, as its application lacks what is held back for it. Then the history is cut and the application asked. Several members are served
-//! side by side, each with a cut of its own; of one member there is one request. A state in parts
-//! leaves as [`super::outgoing`] says.
+//! A request waits until the history can be cut ([`super::cut`]). A member that is itself given a state
+//! has nothing to give before that is over, as its application lacks what is held back for it. Both waits
+//! end by time. Then the history is cut and the application asked. Several members are served side by
+//! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
+//! [`super::outgoing`] says.
 
+use super::cut::{History, Obstacle};
 use super::dialect::{Dialect, Said};
 use super::fetch::Fetch;
 use super::outgoing::{Outgoing, PART, exempt};
-use super::{FLUSH, LARGEST, StateTransfer, own_digest};
+use super::{FLUSH, LARGEST, StateTransfer};
 use crate::app::{AnswerState, StateAnswer};
 use crate::protocols::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
@@ -20,7 +19,7 @@ use crate::{
     Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Query, SendRefusal, SendToken, Time,
     Trace, Uuid, View, tag,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,8 +50,6 @@ pub(super) enum Step {
     Waiting {
         /// What the asking member had.
         wanted: Digest,
-        /// The messages that must be complete first; known once we have what is wanted.
-        awaited: Option<BTreeSet<(Uuid, u32)>>,
         until: Time,
     },
     /// The application was asked.
@@ -105,7 +102,7 @@ impl StateTransfer {
         };
         let wanted = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
         let until = cx.now + flush;
-        self.serving.open.insert(src, Step::Waiting { wanted, awaited: None, until });
+        self.serving.open.insert(src, Step::Waiting { wanted, until });
         if cx.armed(FLUSH).is_none_or(|at| at > until) {
             cx.arm(FLUSH, until);
         }
@@ -119,18 +116,22 @@ impl StateTransfer {
         if matches!(self.fetch, Fetch::Asking(_)) {
             return self.wait_for_own_state(cx);
         }
-        let delivered = self.contained.added_to(own_digest(cx));
-        let half = match cx.ask_below(&Query::HalfReceived) {
-            Some(Answer::HalfReceived(half)) => half,
-            _ => BTreeSet::new(),
-        };
+        let history = History::now(cx);
+        let mut torn = Vec::new();
         let mut next: Option<Time> = None;
         let mut places = self.settings.max_pool.saturating_sub(self.serving.in_the_making());
         for (requester, step) in &mut self.serving.open {
-            let Step::Waiting { wanted, awaited, until } = step else { continue };
-            if cx.now < *until && !may_cut(*requester, wanted, awaited, &delivered, &half, cx) {
-                next = Some(next.map_or(*until, |n| n.min(*until)));
-                continue;
+            let Step::Waiting { wanted, until } = step else { continue };
+            match history.obstacle(*requester, wanted, &self.contained, cx) {
+                Some(_) if cx.now < *until => {
+                    next = Some(next.map_or(*until, |n| n.min(*until)));
+                    continue;
+                }
+                Some(Obstacle::Torn(of)) => {
+                    torn.push((*requester, of));
+                    continue;
+                }
+                Some(Obstacle::Passing) | None => {}
             }
             if places == 0 {
                 // It has its turn when another one is done.
@@ -145,7 +146,14 @@ impl StateTransfer {
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.tell(AppEvent::StateRequested { request, by: *requester });
-            *step = Step::Asked { request, digest: delivered.clone() };
+            let digest = self.contained.added_to(history.digest_for(*requester, wanted));
+            *step = Step::Asked { request, digest };
+        }
+        for (requester, of) in torn {
+            self.serving.open.remove(&requester);
+            let why =
+                format!("a large message of {of} that belongs into its state is not complete");
+            self.refuse(requester, &why, cx);
         }
         match next {
             Some(at) => cx.arm(FLUSH, at),
@@ -238,7 +246,7 @@ impl StateTransfer {
         let Some(Step::Asked { request, digest }) = self.serving.open.remove(&a.to) else { return };
         #[cfg(feature = "mutants")]
         let digest = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
-            true => own_digest(cx),
+            true => super::own_digest(cx),
             false => digest,
         };
         let size = state.map_or(0, |s| s.len() as u64);
@@ -321,29 +329,4 @@ impl StateTransfer {
         }
         cx.send_down(m);
     }
-}
-
-/// Whether everything that the state must contain has been delivered.
-fn may_cut(
-    requester: Uuid,
-    wanted: &Digest,
-    awaited: &mut Option<BTreeSet<(Uuid, u32)>>,
-    delivered: &Digest,
-    half: &BTreeSet<(Uuid, u32)>,
-    cx: &Cx<'_>,
-) -> bool {
-    if !tag::is_rgroups(requester) {
-        // It cannot say what it had, and drops the beginnings of messages that are cut in two.
-        return half.is_empty();
-    }
-    let behind = wanted
-        .iter()
-        .filter(|(m, _)| cx.is_member(*m))
-        .any(|(m, wanted)| delivered.get(m).map_or(0, |p| p.delivered) < wanted.delivered);
-    if behind {
-        return false;
-    }
-    let awaited = awaited.get_or_insert_with(|| half.clone());
-    awaited.retain(|m| half.contains(m));
-    awaited.is_empty()
 }

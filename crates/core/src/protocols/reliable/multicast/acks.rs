@@ -83,7 +83,8 @@ impl Acks {
     fn blockers(&self, window: &Window, local: Uuid) -> Vec<Uuid> {
         let low = window.low();
         let behind = self.table.iter().filter(|(_, n)| **n <= low).map(|(m, _)| *m);
-        let own = self.own.ackable(window.delivered(), None) <= low;
+        // If nobody is behind, this member keeps everything for a view or a merge.
+        let own = self.own.ackable(window.delivered(), None) <= low || behind.clone().count() == 0;
         own.then_some(local).into_iter().chain(behind).collect()
     }
 

@@ -6,7 +6,6 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::wire::SeqnoPair;
 use crate::{Cx, Digest, Event, Group, Trace, Uuid, View};
-use alloc::vec::Vec;
 
 impl ReliableMulticast {
     pub(super) fn hear_from_above(&mut self, ev: &Event, cx: &mut Cx<'_>) {
@@ -15,6 +14,7 @@ impl ReliableMulticast {
             Event::View(v) => self.install(v, cx),
             Event::Freeze { view, synchronous } => self.freeze(view, *synchronous, cx),
             Event::Thaw => self.thaw(cx),
+            Event::ViewOvertaken => self.repair.hurry(cx.now),
             Event::BecomeServer => self.become_server(cx),
             Event::SetDigest(d) => {
                 for (m, pair) in d.iter() {
@@ -26,6 +26,7 @@ impl ReliableMulticast {
             Event::MergeDigest(d) => {
                 for (m, pair) in d.iter() {
                     self.take_back(&[m], cx);
+                    let pair = self.heard.resumed(m, pair);
                     let behind = |s: &Sender| pair.delivered.wrapping_sub(s.window.delivered()) > 0;
                     if self.senders.get(&m).is_none_or(behind) {
                         self.set_window(m, pair, cx);
@@ -84,12 +85,11 @@ impl ReliableMulticast {
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
         self.take_back(&v.members, cx);
         self.add_members(v, cx);
+        let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
+        self.heard.left(leavers.map(|(m, s)| (*m, s.window.delivered())));
         self.repair_installed(v, cx);
-        let known = self.senders.keys().copied().chain(self.repair.excluded());
-        let leavers: Vec<Uuid> = known.filter(|m| !v.contains(*m)).collect();
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
-        self.heard.left(leavers.into_iter());
         self.watch_own_window(cx);
         self.expect_acks(v, cx);
     }

@@ -2,7 +2,7 @@
 //! members yet only the highest number is remembered, so that it can be asked for once they are.
 
 use super::super::parking::Parking;
-use crate::wire::{ProtId, header::NakAckHeader};
+use crate::wire::{ProtId, SeqnoPair, header::NakAckHeader};
 use crate::{Batch, Cx, DropReason, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -68,7 +68,8 @@ impl Early {
 #[derive(Debug, Default)]
 pub(super) struct Heard {
     highest: BTreeMap<Uuid, i64>,
-    former: VecDeque<Uuid>,
+    /// Who has left, the latest last, and up to where it was delivered.
+    former: VecDeque<(Uuid, i64)>,
 }
 
 const MOST_STRANGERS: usize = 64;
@@ -78,7 +79,7 @@ impl Heard {
     pub(super) fn note(&mut self, from: Uuid, header: &NakAckHeader) {
         let (NakAckHeader::Msg(n) | NakAckHeader::HighestSeqno(n)) = header else { return };
         let known = self.highest.contains_key(&from);
-        if self.former.contains(&from) || (!known && self.highest.len() >= MOST_STRANGERS) {
+        if self.delivered_of(from).is_some() || (!known && self.highest.len() >= MOST_STRANGERS) {
             return;
         }
         let highest = self.highest.entry(from).or_insert(*n);
@@ -90,14 +91,34 @@ impl Heard {
         self.highest.remove(&member)
     }
 
-    /// A view was installed without these.
-    pub(super) fn left(&mut self, leavers: impl Iterator<Item = Uuid>) {
+    fn delivered_of(&self, former: Uuid) -> Option<i64> {
+        self.former().find(|(m, _)| *m == former).map(|(_, delivered)| delivered)
+    }
+
+    /// Who has left, the latest first, and up to where it was delivered.
+    pub(super) fn former(&self) -> impl Iterator<Item = (Uuid, i64)> {
+        self.former.iter().rev().copied()
+    }
+
+    /// Where the window of a member that a merge brings back goes on. The digest may have been taken
+    /// before the member was excluded here: what was delivered in between does not come again.
+    pub(super) fn resumed(&self, m: Uuid, digest: SeqnoPair) -> SeqnoPair {
+        match self.delivered_of(m).filter(|n| n.wrapping_sub(digest.delivered) > 0) {
+            Some(delivered) => SeqnoPair { delivered, received: digest.received.max(delivered) },
+            None => digest,
+        }
+    }
+
+    /// A view was installed without these, which were delivered so far.
+    pub(super) fn left(&mut self, leavers: impl Iterator<Item = (Uuid, i64)>) {
         self.highest.clear();
-        for m in leavers {
+        for (m, delivered) in leavers {
+            let delivered = self.delivered_of(m).map_or(delivered, |known| known.max(delivered));
+            self.former.retain(|(other, _)| *other != m);
             if self.former.len() >= MOST_STRANGERS {
                 self.former.pop_front();
             }
-            self.former.push_back(m);
+            self.former.push_back((m, delivered));
         }
     }
 }

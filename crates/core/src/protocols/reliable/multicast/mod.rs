@@ -301,6 +301,12 @@ impl Protocol for ReliableMulticast {
             Query::DeliveredUpTo { of, multicast: true } => {
                 self.pair(*of, group).map(|pair| Answer::Number(pair.delivered))
             }
+            Query::DeliveredAhead => {
+                let mut all = self.senders.iter().chain(self.repair.excluded());
+                let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
+                Some(Answer::DeliveredAhead(ahead))
+            }
+            Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
             Query::OwnRoom => self.own_room(group).map(Answer::Bytes),
             Query::Room { dest: None, bytes, .. } => {

@@ -14,6 +14,7 @@
 mod aside;
 mod capacity;
 mod config;
+mod probe;
 mod receive;
 mod send;
 

@@ -6,6 +6,7 @@ use super::super::retransmit;
 use super::super::syncs::{self, Arrivals, Mark};
 use super::super::window::{Limits, Taken, Window};
 use super::aside::Offered;
+use super::probe::Probe;
 use super::{ReliableUnicast, Standing, header};
 use crate::event::WindowKind;
 use crate::protocols::gms::holding_cost;
@@ -141,7 +142,10 @@ impl ReliableUnicast {
                 false
             }
             Some(UnicastHeader::XmitReq) => {
-                self.serve(peer, retransmit::requested(m), cx);
+                match Probe::read(m) {
+                    Some(probe) => self.probed(peer, probe, cx),
+                    None => self.serve(peer, retransmit::requested(m), cx),
+                }
                 false
             }
             Some(UnicastHeader::Close { conn_id }) => {
@@ -285,12 +289,27 @@ impl ReliableUnicast {
             cx.drop_from_peer(DropReason::OverLimit, Some(peer));
         }
         if matches!(offered, Offered::Ask | Offered::FullAndAsk) {
-            let timestamp = self.next_stamp();
-            let ask = UnicastHeader::SendFirstSeqno { timestamp };
-            self.counters.first_asked += 1;
-            cx.send_down(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
+            self.ask_for_first(peer, cx);
         }
         self.reap_later(cx);
+    }
+
+    fn ask_for_first(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let ask = UnicastHeader::SendFirstSeqno { timestamp: self.next_stamp() };
+        self.counters.first_asked += 1;
+        cx.send_down(self.control(peer, Flags::OOB | Flags::NO_FC, ask));
+    }
+
+    /// `peer` misses an acknowledgement.
+    fn probed(&mut self, peer: Uuid, probe: Probe, cx: &mut Cx<'_>) {
+        let Some(conn) = self.receives.get_mut(&peer).filter(|c| c.conn_id == probe.conn_id) else {
+            return self.ask_for_first(peer, cx);
+        };
+        conn.used_at = cx.now;
+        conn.standing = Standing::Open;
+        conn.window.note_highest(probe.highest, cx.now);
+        self.schedule.watch(&conn.window.gaps, cx);
+        self.acknowledge(peer, cx);
     }
 
     /// Messages arrived: what is ready follows, and the sender is told, now or soon.

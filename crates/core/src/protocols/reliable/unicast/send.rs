@@ -5,6 +5,7 @@
 use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
 use super::super::window::Window;
+use super::probe::Probe;
 use super::{ReliableUnicast, Standing};
 use crate::wire::{Flags, Header, SeqnoList, header::UnicastHeader};
 use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Trace, Uuid, tag};
@@ -174,7 +175,8 @@ impl ReliableUnicast {
     pub(super) fn resend_unacknowledged(&mut self, cx: &mut Cx<'_>) {
         let give_up = self.settings.max_retransmit_time;
         let (interval, threshold) = (self.settings.xmit_interval, self.settings.ack_threshold);
-        let mut again = Vec::new();
+        let bounded = self.bounds.is_some();
+        let (mut again, mut probes) = (Vec::new(), Vec::new());
         let mut given_up = 0;
         let mut waiting = false;
         self.sends.retain(|peer, conn| {
@@ -187,7 +189,12 @@ impl ReliableUnicast {
             }
             waiting = true;
             let last = conn.window.received();
-            if conn.is_overdue(cx.now, interval, threshold) {
+            if !conn.is_overdue(cx.now, interval, threshold) {
+                return true;
+            }
+            if bounded && tag::is_rgroups(*peer) && cx.is_member(*peer) {
+                probes.push((*peer, Probe { conn_id: conn.conn_id, highest: last }));
+            } else {
                 again.extend(conn.window.get(last).map(|m| (*peer, last, m)));
             }
             true
@@ -195,6 +202,11 @@ impl ReliableUnicast {
         self.counters.given_up += given_up;
         for (peer, seqno, m) in again {
             self.resend(peer, seqno, m.into(), cx);
+        }
+        for (peer, probe) in probes {
+            let mut m = self.control(peer, Flags::NO_FC, UnicastHeader::XmitReq);
+            m.body = probe.body();
+            cx.send_down(m);
         }
         if waiting {
             self.schedule.tick_later(cx);

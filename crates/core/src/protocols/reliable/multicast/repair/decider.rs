@@ -25,8 +25,7 @@ impl ReliableMulticast {
             true => Vec::new(),
             false => silent,
         };
-        let together = run.synchrony.is_some();
-        if !silent.is_empty() && (together || cx.now < run.collects_until(local)) {
+        if !silent.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
             if cx.now.since(run.view_sent_at) >= MISSES_VIEW {
                 run.view_sent_at = cx.now;
                 cx.raise(Dir::Up, Event::MissesView(silent));
@@ -40,7 +39,8 @@ impl ReliableMulticast {
             true => Heard::All,
             false => Heard::Some,
         };
-        let cuts = own.windows.iter().filter_map(|w| {
+        // What is decided here stands, whatever another part of a merge has decided.
+        let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
             let others = about_it().filter_map(|(_, (_, r))| r.of(w.of));
             let holdings: Vec<&Holding> = core::iter::once(w).chain(others).collect();
             Some((w.of, decision::cut(&holdings, heard(w.of))?))

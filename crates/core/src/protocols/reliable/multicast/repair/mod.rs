@@ -155,8 +155,11 @@ impl Run {
     }
 
     /// When `local`, as the decider, stops waiting for reports.
-    fn collects_until(&self, local: Uuid) -> Time {
-        self.since + PATIENCE * (self.rank(local) as u32 + 1)
+    fn collects_until(&self, local: Uuid) -> Option<Time> {
+        match &self.synchrony {
+            Some(synchrony) => synchrony.collects_until,
+            None => Some(self.since + PATIENCE * (self.rank(local) as u32 + 1)),
+        }
     }
 }
 
@@ -171,8 +174,8 @@ impl Repair {
         self.run.is_some()
     }
 
-    pub(super) fn excluded(&self) -> impl Iterator<Item = Uuid> + '_ {
-        self.frozen.keys().copied()
+    pub(super) fn excluded(&self) -> impl Iterator<Item = (&Uuid, &Sender)> {
+        self.frozen.iter().map(|(m, f)| (m, &f.sender))
     }
 
     /// Memory that is held for latecomers: payload bytes and messages.
@@ -235,7 +238,7 @@ impl ReliableMulticast {
         let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = stay.partition(takes_part);
         let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
             ours.into_iter().partition(|m| view.together(local, *m));
-        let synchrony = patience.map(|patience| Synchrony::new(patience, view, &survivors));
+        let synchrony = patience.map(|patience| Synchrony::new(patience, view, &survivors, cx.now));
         let run = self.repair.run.insert(Run {
             view: Arc::clone(view),
             excluded,
@@ -304,6 +307,8 @@ impl ReliableMulticast {
             frozen.cut = Some(cut.clone());
             self.counters.received += hand_up(*of, window, cut, cx);
         }
+        // What another part of a merge has is never known; any other doubt is among the survivors.
+        alike &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();
         let agreed = self.deliver_together(&mut run, cx) && alike;
         for m in run.apart() {
             // It is a member again. What was decided is kept for those who ask late.

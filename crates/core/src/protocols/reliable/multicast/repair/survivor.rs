@@ -5,6 +5,7 @@ use super::super::super::parking::Parking;
 use super::super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::super::window::Taken;
 use super::super::{ReliableMulticast, receive, serve};
+use super::decision::{self, Heard};
 use super::payload::{self, Arrived, Commit, Cut, Holding, Report};
 use super::{REPEAT, Step};
 use crate::wire::header::NakAckHeader;
@@ -82,7 +83,14 @@ impl ReliableMulticast {
             commit.cuts.extend_from_slice(cuts);
         }
         for theirs in report.windows.iter().filter(|w| w.cut.is_none()) {
-            let Some(frozen) = self.repair.frozen.get(&theirs.of) else { return };
+            let Some(frozen) = self.repair.frozen.get(&theirs.of) else {
+                // It came and went with a view that was skipped here. Another survivor will decide,
+                // but not in a synchronous change: there each keeps what it has, and says so.
+                let alone = report.own.as_ref().and_then(|_| decision::cut(&[theirs], Heard::Some));
+                let Some(cut) = alone else { return };
+                commit.cuts.push((theirs.of, cut));
+                continue;
+            };
             let Some(cut) = &frozen.cut else { return };
             for n in theirs.lacking(cut) {
                 let Some(kept) = frozen.sender.window.get(n) else { continue };

@@ -11,14 +11,15 @@
 //!
 //! Whoever is silent for too long is held against GMS as a suspect, so that a view without it takes
 //! the place of the one that waits. Should that lead nowhere, a member goes on alone in the end and
-//! says so.
+//! says so. Nothing takes the place of a merged view: there those who have reported agree among
+//! themselves, and say that it was not all.
 
 use super::super::ReliableMulticast;
 use super::payload::{Commit, Cut, Own, Report};
 use super::ranges::{Ranges, after};
-use super::{Run, Step, decision, hand_up};
+use super::{PATIENCE, Run, Step, decision, hand_up};
 use crate::wire::{Flags, ProtId};
-use crate::{Batch, Cx, Dir, Duration, Event, Message, Uuid, View, ViewId};
+use crate::{Batch, Cx, Dir, Duration, Event, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
 /// What the survivors of a synchronous change have to agree on.
@@ -26,6 +27,10 @@ use alloc::vec::Vec;
 pub(super) struct Synchrony {
     /// How long a silent member is waited for.
     pub(super) patience: Duration,
+    /// When this member goes on alone.
+    until: Time,
+    /// When the decider does without those who are silent: only for a view that nothing replaces.
+    pub(super) collects_until: Option<Time>,
     /// The places of the survivors in the view.
     with: Ranges,
     /// What was decided, of survivors and of those who are gone; nothing yet.
@@ -33,9 +38,10 @@ pub(super) struct Synchrony {
 }
 
 impl Synchrony {
-    pub(super) fn new(patience: Duration, view: &View, survivors: &[Uuid]) -> Self {
+    pub(super) fn new(patience: Duration, view: &View, survivors: &[Uuid], now: Time) -> Self {
         let places = view.members.iter().enumerate().filter(|(_, m)| survivors.contains(m));
-        Self { patience, with: places.map(|(i, _)| i as i64).collect(), decided: None }
+        let with = places.map(|(i, _)| i as i64).collect();
+        Self { patience, until: now + patience * 3, collects_until: None, with, decided: None }
     }
 }
 
@@ -76,6 +82,14 @@ impl super::Repair {
             waiting.push(core::mem::take(msg));
         }
         !passes
+    }
+
+    /// The next view waits behind this one: whoever is there to agree has little more time.
+    pub(in super::super) fn hurry(&mut self, now: Time) {
+        if let Some(synchrony) = self.run.as_mut().and_then(|r| r.synchrony.as_mut()) {
+            synchrony.collects_until.get_or_insert(now + PATIENCE);
+            synchrony.until = synchrony.until.min(now + PATIENCE * 3);
+        }
     }
 
     /// How many of our own multicasts wait.
@@ -219,7 +233,7 @@ impl ReliableMulticast {
         let Some(run) = &self.repair.run else { return };
         let Some(synchrony) = &run.synchrony else { return };
         let (patience, waited) = (synchrony.patience, cx.now.since(run.since));
-        if waited >= patience * 3 {
+        if cx.now >= synchrony.until {
             return self.go_on_alone(cx);
         }
         // The decider names who is silent first, and makes the view that replaces this one.
@@ -254,12 +268,12 @@ impl ReliableMulticast {
         self.deliver_lost_copies(cx);
         // Who is not named itself is with nobody else: the others with whom it was would miss it.
         let local = cx.local();
-        agreed &= run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
+        let all = run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
         let of_those_who_stay = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
         if agreed {
             self.repair.together = Some((run.view.id, of_those_who_stay.collect()));
         }
-        agreed
+        agreed && all
     }
 
     /// A view was installed: what waited goes on, that of the others and our own.

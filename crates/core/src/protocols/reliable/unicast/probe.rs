@@ -1,0 +1,51 @@
+//! Asking for an acknowledgement without sending a message again (UNICAST4, between members of this
+//! toolkit). There an overdue acknowledgement mostly means that the application is slow, not that
+//! something was lost. So the sender only names its highest number; the receiver asks for what it lacks
+//! of that, and says again what it has consumed.
+
+use crate::Message;
+use crate::wire::Body;
+
+/// The payload of an XMIT_REQ that asks for nothing (docs/wire-extensions.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Probe {
+    pub(super) conn_id: i16,
+    /// The highest number that was sent on that connection.
+    pub(super) highest: i64,
+}
+
+const MARK: &[u8] = b"RGP1";
+
+impl Probe {
+    pub(super) fn body(self) -> Body {
+        Body::bytes([MARK, &self.conn_id.to_be_bytes(), &self.highest.to_be_bytes()].concat())
+    }
+
+    /// `None` if `m` carries anything else.
+    pub(super) fn read(m: &Message) -> Option<Self> {
+        let (conn_id, highest) = m.body.as_bytes()?.strip_prefix(MARK)?.split_first_chunk()?;
+        let highest = i64::from_be_bytes(highest.try_into().ok()?);
+        Some(Self { conn_id: i16::from_be_bytes(*conn_id), highest })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire;
+
+    const BYTES: &[u8] = b"RGP1\x01\x02\0\0\0\0\0\0\x03\x04";
+
+    fn read(bytes: &[u8]) -> Option<Probe> {
+        Probe::read(&wire::Message::multicast(Body::bytes(bytes.to_vec())).into())
+    }
+
+    #[test]
+    fn a_probe_is_these_bytes_and_no_more_or_fewer() {
+        let probe = Probe { conn_id: 0x102, highest: 0x304 };
+        assert_eq!(probe.body(), Body::bytes(BYTES));
+        assert_eq!(read(BYTES), Some(probe));
+        assert!((0..BYTES.len()).all(|n| read(&BYTES[..n]).is_none()));
+        assert_eq!(read(&[BYTES, &[0]].concat()), None);
+    }
+}

@@ -1,0 +1,92 @@
+//! When a provider's history can be cut, and what the digest of the cut says.
+//!
+//! The digest names one number for each sender, so a cut is exact only at a moment at which one number
+//! says what was delivered, and at which the asking member can have everything behind it.
+
+use super::held::Contained;
+use super::own_digest;
+use crate::wire::SeqnoPair;
+use crate::{Answer, Cx, Digest, Query, Uuid, tag};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// So many former members are named unasked: they may have come and gone while the question travelled.
+/// Few, because the digest is a header, and must fit into a packet.
+const LATEST_FORMER: usize = 4;
+
+/// What this member has delivered, at the end of a turn.
+#[derive(Debug)]
+pub(super) struct History {
+    delivered: Digest,
+    /// How far former members were delivered, the latest first.
+    former: Vec<(Uuid, i64)>,
+    /// Where the multicasts begin that have arrived in part.
+    half: BTreeSet<(Uuid, i64)>,
+    /// Something was delivered out of band that `delivered` does not cover.
+    ahead: bool,
+}
+
+/// Why this is no moment for a cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The asking member may have joined in the middle of a message of this sender. It could never put
+    /// that together, so a state without it would lose it.
+    Torn(Uuid),
+    /// Worth waiting for, but no reason to refuse.
+    Passing,
+}
+
+impl History {
+    pub(super) fn now(cx: &Cx<'_>) -> Self {
+        let half = match cx.ask_below(&Query::HalfReceived) {
+            Some(Answer::HalfReceived(half)) => half,
+            _ => BTreeSet::new(),
+        };
+        let former = match cx.ask_below(&Query::FormerMembers) {
+            Some(Answer::FormerMembers(former)) => former,
+            _ => Vec::new(),
+        };
+        let ahead =
+            matches!(cx.ask_below(&Query::DeliveredAhead), Some(Answer::DeliveredAhead(true)));
+        Self { delivered: own_digest(cx), former, half, ahead }
+    }
+
+    /// What is in the way of a cut for `requester`, which had `wanted` when it asked.
+    pub(super) fn obstacle(
+        &self,
+        requester: Uuid,
+        wanted: &Digest,
+        contained: &Contained,
+        cx: &Cx<'_>,
+    ) -> Option<Obstacle> {
+        if !tag::is_rgroups(requester) {
+            // It cannot say what it had, and drops the beginnings of messages that are cut in two.
+            return (self.ahead || !self.half.is_empty()).then_some(Obstacle::Passing);
+        }
+        let passed =
+            |(m, begins): &&(Uuid, i64)| wanted.get(*m).is_some_and(|w| *begins <= w.delivered);
+        if let Some((of, _)) = self.half.iter().find(passed) {
+            return Some(Obstacle::Torn(*of));
+        }
+        // It notices a state that is too old, and asks again.
+        let known = contained.added_to(self.delivered.clone());
+        let mut of_members = wanted.iter().filter(|(m, _)| cx.is_member(*m));
+        let behind = of_members.any(|(m, w)| known.get(m).map_or(0, |p| p.delivered) < w.delivered);
+        // The numbers of a former sequencer say nothing of where the asking member came in.
+        let unplaced = self.half.iter().any(|(m, _)| !cx.is_member(*m));
+        (behind || unplaced || self.ahead).then_some(Obstacle::Passing)
+    }
+
+    /// The digest of the cut. A member of this toolkit may hold messages of members that have left here,
+    /// and is told of those too; JGroups would make windows for them.
+    pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
+        let mut digest = self.delivered.clone();
+        let gone = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
+        for (age, &(m, delivered)) in gone.enumerate().filter(|_| tag::is_rgroups(requester)) {
+            if age < LATEST_FORMER || wanted.get(m).is_some() {
+                digest.set(m, SeqnoPair { delivered, received: delivered });
+            }
+        }
+        digest
+    }
+}

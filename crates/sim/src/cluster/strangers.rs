@@ -1,0 +1,32 @@
+//! Members of another cluster on the same network.
+
+use super::Cluster;
+use bytes::Bytes;
+use rgroups_core::node::{Bound, Node, NodeEnv, RawEvent, RawOp};
+use rgroups_core::plan::StackPlan;
+use rgroups_core::{Command, Time, tag};
+use std::net::SocketAddr;
+
+impl Cluster {
+    /// A process looks for its cluster, which has another name, and `name` gets its datagrams.
+    pub fn foreigner(&mut self, name: &str) {
+        let Some(host) = self.host(name) else { return };
+        let (plan, from) = (StackPlan::udp(), SocketAddr::from(([10, 255, 255, 253], 7_800)));
+        let env = NodeEnv {
+            local: tag::make(&mut self.rng, plan.capabilities()),
+            name: "foreigner".into(),
+            bound: Bound { transport: from, monitor: Some(SocketAddr::new(from.ip(), 7_900)) },
+            seed: self.rng.next_u64(),
+            tracing: false,
+        };
+        let Ok(mut node) = Node::new(&plan, env) else { unreachable!("a preset can be built") };
+        node.submit(Time::ZERO, Command::Connect { cluster: Bytes::from_static(b"other") });
+        node.advance(Time::ZERO, false);
+        node.end_turn(Time::ZERO);
+        while let Some(op) = node.poll_raw() {
+            if let RawOp::Datagram { bytes, .. } = op {
+                self.datagram_arrives(host, RawEvent::Datagram { from, bytes });
+            }
+        }
+    }
+}
