@@ -14,14 +14,15 @@ fn caught(mutant: Mutant, profile: Profile) -> bool {
     caught_in(mutant, Task::new(profile, 5))
 }
 
-fn caught_in(mutant: Mutant, mut task: Task) -> bool {
-    task.mutant = Some(mutant.name().into());
+fn caught_in(mutant: Mutant, sound: Task) -> bool {
+    let task = Task { mutant: Some(mutant.name().into()), ..sound.clone() };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let summary = swarm::run(1..1 + SEEDS, &[task], threads, &|o| o.violations.is_empty());
     for o in &summary.failures {
         println!("{}: seed {}: {}", mutant.name(), o.seed, o.violations[0]);
     }
-    !summary.failures.is_empty()
+    // A seed that fails anyway has noticed nothing.
+    summary.failures.iter().any(|o| swarm::run_seed(o.seed, &sound).violations.is_empty())
 }
 
 #[test]

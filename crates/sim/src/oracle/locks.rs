@@ -13,7 +13,7 @@ use crate::history::{Asked, History, ObjectCall, What};
 use crate::linear::models::{Lock, LockOp};
 use crate::linear::{self, Call, Verdict};
 use rgroups_core::protocols::lock::LockFailure;
-use rgroups_core::{Primacy, SendResult, Time, Trace};
+use rgroups_core::{Duration, Primacy, SendResult, Time, Trace};
 use std::collections::BTreeMap;
 
 const FOREVER: Time = Time(u64::MAX);
@@ -35,6 +35,7 @@ struct Wait<'a> {
 pub fn check(h: &History) -> Vec<Violation> {
     let waits = waits(h);
     let mut found = late(h, &waits);
+    found.extend(waits.iter().find_map(|w| outlives_trust(h, w)));
     let end = primary::began_anew(h).unwrap_or(FOREVER);
     let mut holds: BTreeMap<&str, Vec<(Time, u64, &Wait<'_>)>> = BTreeMap::new();
     for w in &waits {
@@ -114,6 +115,17 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
         }
     }
     waits
+}
+
+/// K1: who can no longer trust its view is told so at once, whether or not another one takes the lock.
+fn outlives_trust(h: &History, w: &Wait<'_>) -> Option<Violation> {
+    const AT_ONCE: Duration = Duration::from_millis(100);
+    let until = w.had_until.min(h.facts.last()?.at);
+    (until.since(w.trusted_until) > AT_ONCE).then(|| {
+        let (who, lock) = (h.name(w.by), &w.call.object);
+        let text = format!("{who} has {lock} until {until}, trusted until {}", w.trusted_until);
+        Violation::new("K1", text)
+    })
 }
 
 /// K1: holds of one lock do not overlap; and they are a history of one lock.

@@ -80,8 +80,10 @@ impl Draw {
                 1 => self.within(Duration::from_millis(1), Duration::from_millis(500)),
                 _ => self.within(Duration::from_millis(500), Duration::from_secs(15)),
             };
-            let hold = match self.rng.below(5) {
-                0 => self.within(Duration::from_secs(1), Duration::from_secs(8)),
+            let hold = match self.rng.below(20) {
+                // Longer than it takes to exclude its holder.
+                0 => self.within(Duration::from_secs(8), Duration::from_secs(20)),
+                1..=3 => self.within(Duration::from_secs(1), Duration::from_secs(8)),
                 _ => self.within(Duration::ZERO, Duration::from_millis(800)),
             };
             self.at(when, Action::Lock(name, lock, within, hold));
