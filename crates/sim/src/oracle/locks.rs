@@ -16,6 +16,8 @@ use rgroups_core::protocols::lock::LockFailure;
 use rgroups_core::{Duration, Primacy, SendResult, Time, Trace};
 use std::collections::BTreeMap;
 
+/// More than a clock is wrong by within one lease.
+const AT_ONCE: Duration = Duration::from_millis(100);
 const FOREVER: Time = Time(u64::MAX);
 
 /// A call for a lock.
@@ -91,6 +93,13 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
             What::Trace(Trace::Primary { primacy: Primacy::Yes, lasts, .. }) => {
                 let until = trusted.entry(by).or_default();
                 *until = (*until).max(f.at + *lasts);
+                // Renewed in the last moment, by its own clock.
+                let in_time = |w: &&mut Wait<'_>| f.at.since(w.trusted_until) <= AT_ONCE;
+                waits
+                    .iter_mut()
+                    .filter(open)
+                    .filter(in_time)
+                    .for_each(|w| w.trusted_until = FOREVER);
             }
             What::Trace(Trace::Primary { primacy: Primacy::No, .. }) => {
                 trusted.insert(by, f.at);
@@ -119,7 +128,6 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
 
 /// K1: who can no longer trust its view is told so at once, whether or not another one takes the lock.
 fn outlives_trust(h: &History, w: &Wait<'_>) -> Option<Violation> {
-    const AT_ONCE: Duration = Duration::from_millis(100);
     let until = w.had_until.min(h.facts.last()?.at);
     (until.since(w.trusted_until) > AT_ONCE).then(|| {
         let (who, lock) = (h.name(w.by), &w.call.object);
