@@ -8,7 +8,7 @@ mod stack;
 mod up;
 
 pub(crate) use bench::{
-    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, Level, McastArgs,
+    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Level, McastArgs,
     MulticastOrder, Other, Peer, RpcArgs, TableArgs, TeamArgs,
 };
 pub(crate) use calls::{Awaited, MapArgs, MapVerb, RequestArgs, ServeArgs};

@@ -66,7 +66,8 @@ fn tasks(shape: &SimShape) -> Result<Vec<Task>, Failure> {
     }
     let stack: Stack = shape.stack.parse().map_err(|e: String| Failure::usage(e))?;
     let sends = shape.sends || shape.profile == "sends";
-    let SimShape { primary, vsync, order, calls, counters, states, locks, members, .. } = *shape;
+    let SimShape { primary, vsync, order, calls, counters, states, locks, maps, members, .. } =
+        *shape;
     let task = |profile| Task {
         stack,
         sends,
@@ -77,10 +78,12 @@ fn tasks(shape: &SimShape) -> Result<Vec<Task>, Failure> {
         counters,
         states,
         locks,
+        maps,
         ..Task::new(profile, members)
     };
     let tasks: Vec<Task> = match shape.profile.as_str() {
         "all" => Task::all(shape.members),
+        "blocks" => Task::blocks(shape.members),
         names => {
             let profiles = Profile::listed(names).map_err(Failure::usage)?;
             profiles.into_iter().map(task).collect()

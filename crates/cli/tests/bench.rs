@@ -39,13 +39,13 @@ fn everybody_receives_everything_over_tcp() {
 /// The command fails if two members received them in different orders.
 #[test]
 fn all_messages_come_in_one_order_where_that_is_asked_for() {
-    for transport in ["udp", "tcp"] {
-        let load = ["mcast", "--order", "total", "--transport", transport, "--nodes", "3"];
+    for (transport, order) in [("udp", "total"), ("tcp", "total"), ("udp", "uniform")] {
+        let load = ["mcast", "--order", order, "--transport", transport, "--nodes", "3"];
         let amount = ["--size", "100", "--count", "500", "--rounds", "1", "--warm-up", "0"];
         let ended = bench(&[&load[..], &amount].concat());
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         let result = ended.objects().pop().expect("a result");
-        assert_eq!(result["order"], json!("total"), "{result}");
+        assert_eq!(result["order"], json!(order), "{result}");
         assert_eq!(result["rounds"][0]["delivered"], json!(3 * 3 * 500), "{result}");
     }
 }
@@ -120,6 +120,24 @@ fn every_call_is_answered() {
             assert!(median(&bench(&rsvp), "latency_p50_us") > 0.0, "{level}");
         }
     }
+}
+
+#[test]
+fn calls_of_members_on_one_thread_are_compared_with_those_of_bare_sockets() {
+    for (load, transport) in [("rtt", "udp"), ("rsvp", "tcp")] {
+        let few = ["--nodes", "3", "--count", "50", "--rounds", "1", "--warm-up", "0"];
+        let ended =
+            bench(&[&[load, "--transport", transport, "--pumped", "--floor"][..], &few].concat());
+        let ours = median(&ended, "latency_p50_us");
+        let result = ended.objects().pop().expect("a result");
+        let of = |who: &str| result[who]["latency_p50_us"].as_f64().expect("a number");
+        assert!((of("ratio_to_floor") - ours / of("floor")).abs() < 1e-6, "{result}");
+    }
+}
+
+#[test]
+fn members_in_one_process_form_a_group_and_rest() {
+    assert!(median(&bench(&["idle", "--nodes", "8", "--time", "100ms"]), "formed_ms") > 0.0);
 }
 
 #[test]

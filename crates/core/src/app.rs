@@ -296,6 +296,8 @@ pub enum AppEvent {
         /// The new view.
         view: ViewId,
     },
+    /// With `SEQUENCER.uniform`: what is delivered from here until the next view is not known to be at every member.
+    NotUniform,
     /// Delivered multicasts of this member had to go before they were stable, because there was no
     /// room: they cannot be served to others when their sender is gone. Told once per window.
     KeptNoLonger {

@@ -258,6 +258,12 @@ pub const ALL: &[Code] = &[
         "a member has what a call did as part of its state",
         "nothing: it has just joined, or come back",
     ),
+    code(
+        "RG0812",
+        None,
+        "an answer that the filter of the call does not accept",
+        "nothing: the call was carried out there",
+    ),
     code("RG0901", None, "the stack has no COUNTER", "add it: config.on_top(\"COUNTER\")"),
     code(
         "RG0902",
@@ -328,11 +334,22 @@ pub const ALL: &[Code] = &[
         "a change of a map that not all are known to have",
         "it is on its way to them; the message says who",
     ),
-    code("RG1005", None, "a map that is being fetched after a merge", "try again"),
+    code(
+        "RG1005",
+        None,
+        "the copies of a map were not in step in time",
+        "try again; all members of its cluster must have opened the map",
+    ),
     code(
         "RG1006",
         None,
-        "the map of the part that goes on after a merge could not be fetched",
-        "this member's map differs: leave, and join again",
+        "copies of a map differ, and could not be made equal",
+        "the message says whose and why; who leaves and joins again has the map of the others",
+    ),
+    code(
+        "RG1007",
+        None,
+        "a change of a map met a change of the view, and may not last",
+        "read the key after the next change that succeeds",
     ),
 ];

@@ -43,6 +43,11 @@ pub enum Event {
         /// The view.
         view: ViewId,
     },
+    /// With [uniform order](crate::Config::with_uniform_order): the multicasts from here until the next view are
+    /// not known to be at every member. Either they were on their way when the view changed, and only those who
+    /// come into the next view with this member deliver them for certain; or the view has members of JGroups, which
+    /// do not say what they have.
+    NotUniform,
     /// This member is about to exclude another one. Comes before the view without it, at the member
     /// that makes that view; no view follows if the suspect is heard in the last moment.
     Suspected {
@@ -170,14 +175,33 @@ impl Events {
     pub async fn next_batch(&mut self, buf: &mut Vec<Event>, max: usize) -> usize {
         let max = max.max(1);
         let Some(first) = self.next().await else { return 0 };
+        let before = buf.len();
         buf.push(first);
-        let mut n = 1;
-        while n < max {
-            let Some(ev) = self.take_ready() else { break };
-            buf.push(ev);
-            n += 1;
+        loop {
+            self.take_of_row(buf, max - (buf.len() - before));
+            let n = buf.len() - before;
+            match (n < max).then(|| self.take_ready()).flatten() {
+                Some(ev) => buf.push(ev),
+                None => return n,
+            }
         }
-        n
+    }
+
+    /// Takes up to `max` messages of the row that is being read, with one receipt for all.
+    fn take_of_row(&mut self, buf: &mut Vec<Event>, max: usize) {
+        let Some(row) = self.row.as_mut().filter(|_| self.cut.is_none()) else { return };
+        let Some(taken) = &mut row.taken else { return };
+        let n = row.payloads.len().min(max);
+        for payload in &row.payloads.as_slice()[..n] {
+            taken.bytes += u64::from(row.account.receipt(payload).bytes);
+            taken.messages += 1;
+            self.held_weight += crate::inbox::cost_of(payload.len());
+        }
+        row.number = row.number.wrapping_add(n as i64);
+        let from = Address(row.from);
+        buf.extend(
+            row.payloads.by_ref().take(n).map(|p| Event::Message(Message::received(from, p))),
+        );
     }
 
     /// The next event if there is one now.
@@ -331,6 +355,7 @@ impl Events {
                 Item::NotSynchronous { view } => {
                     return Some(Happening::Event(Event::NotSynchronous { view }));
                 }
+                Item::NotUniform => return Some(Happening::Event(Event::NotUniform)),
                 Item::Suspected { member, by, reason } => {
                     return Some(Happening::Event(Event::Suspected { member, by, reason }));
                 }

@@ -188,6 +188,21 @@ impl Inbox {
         Attempt::Admitted
     }
 
+    /// As [`Inbox::attempt`], for a multicast of nothing but these bytes, which are taken if it is admitted.
+    pub(crate) fn attempt_bare(&self, payload: &mut Bytes) -> bool {
+        let cost = cost_of(payload.len());
+        let mut state = self.lock();
+        let open = state.phase == Phase::Open && state.bytes <= LIMIT;
+        if !open || state.enter(Line::Multicast, cost, false).is_err() {
+            return false;
+        }
+        state.bytes += cost;
+        state.push_bare(std::mem::take(payload), cost);
+        drop(state);
+        self.wake();
+        true
+    }
+
     /// Submits a message as a call that waits for its answer. `make` completes it with its name.
     pub(crate) fn call(
         &self,

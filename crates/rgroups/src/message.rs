@@ -154,6 +154,17 @@ impl Message {
         self.len() == 0
     }
 
+    /// Its bytes, if it is a multicast of nothing else.
+    #[inline]
+    pub(crate) fn bare_mut(&mut self) -> Option<&mut Bytes> {
+        match &mut self.payload {
+            Payload::Bytes(b) if self.dest.is_none() && self.flags.is_empty() && !b.is_empty() => {
+                Some(b)
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) fn into_wire(self) -> wire::Message {
         let mut flags = self.flags;
         if matches!(self.payload, Payload::Object(_)) {

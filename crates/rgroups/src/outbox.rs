@@ -31,6 +31,8 @@ pub(crate) enum Item {
     NotSynchronous {
         view: ViewId,
     },
+    /// What follows until the next view is not known to be everywhere.
+    NotUniform,
     /// We are about to exclude a member.
     Suspected {
         member: Address,
@@ -225,6 +227,7 @@ impl Outbox {
                 | Item::Rejoining { .. }
                 | Item::TailUnknown { .. }
                 | Item::NotSynchronous { .. }
+                | Item::NotUniform
                 | Item::Suspected { .. }
                 | Item::Primary { .. }
                 | Item::State { .. } => {}

@@ -53,6 +53,11 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
+    /// What follows until the next view is not known to be at every member ([`Event::NotUniform`]).
+    fn not_uniform(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Who comes into this view may not have delivered the same before it
     /// ([`Event::NotSynchronous`]).
     fn not_synchronous(&mut self, view: ViewId) -> impl Future<Output = ()> + Send {
@@ -109,6 +114,7 @@ async fn run<R: Receiver>(mut events: Events, mut receiver: R) {
             Happening::Event(Event::NotSynchronous { view }) => {
                 receiver.not_synchronous(view).await
             }
+            Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
             Happening::Event(Event::Suspected { member, by, reason }) => {
                 receiver.suspected(member, by, reason).await;
             }

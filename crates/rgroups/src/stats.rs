@@ -28,6 +28,8 @@ pub struct Stats {
     pub datagrams_received: u64,
     /// Datagrams that the kernel or a full queue refused; the protocols send them again.
     pub datagrams_dropped: u64,
+    /// Datagrams that arrived and found no room in a socket of this member (Linux).
+    pub datagrams_overflowed: u64,
     /// System calls that failed without harm.
     pub socket_errors: u64,
     /// How long at least one send was waiting for credit.
@@ -54,6 +56,7 @@ impl Stats {
         out("datagrams_sent", self.datagrams_sent);
         out("datagrams_received", self.datagrams_received);
         out("datagrams_dropped", self.datagrams_dropped);
+        out("datagrams_overflowed", self.datagrams_overflowed);
         out("socket_errors", self.socket_errors);
         out("blocked_on_credits_ms", self.blocked_on_credits.as_millis() as u64);
         out("views", self.views);

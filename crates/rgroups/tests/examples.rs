@@ -2,6 +2,8 @@
 
 #[path = "../examples/counter.rs"]
 mod counter;
+#[path = "../examples/lock.rs"]
+mod lock;
 #[cfg(feature = "rpc")]
 #[path = "../examples/map.rs"]
 mod map;
@@ -38,6 +40,11 @@ fn both_members_have_the_same_log() {
 #[test]
 fn no_ticket_is_drawn_twice() {
     counter::main().expect("every number once");
+}
+
+#[test]
+fn no_write_under_the_lock_is_lost() {
+    lock::main().expect("every turn counts");
 }
 
 #[test]

@@ -4,8 +4,8 @@
 mod common;
 
 use common::{Kind, Member, PATIENCE, await_view, cluster, config, message};
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError, ValueCall, Wait};
-use rgroups::{Message, ObjectValue, SendError, block_on};
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, Filter, RpcError, ValueCall, Wait};
+use rgroups::{Flags, Message, ObjectValue, SendError, block_on};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -371,4 +371,58 @@ fn a_call_that_waited_for_the_driver_is_late_when_its_caller_says_so() {
     let Poll::Ready(Ok(rows)) = call.as_mut().poll(&mut cx) else { panic!("it waits on") };
     let rows: Vec<_> = rows.iter().map(|(_, row)| row.is_err()).collect();
     assert_eq!(rows, [true]);
+}
+
+#[test]
+fn only_values_that_the_filter_accepts_end_a_call_and_one_that_rejects_all_does_not_hang() {
+    let group = members(3);
+    let rank = |(m, n): (&Member, u32)| {
+        Dispatcher::builder(&m.ch)
+            .handle("rank", move |_: Caller, (): ()| async move { Ok(n) })
+            .build()
+    };
+    let rpcs: Vec<Dispatcher> = group.iter().zip(0..).map(rank).collect();
+    let call = |wait, accepts: fn(u32) -> bool| {
+        let options =
+            CallOptions { wait, filter: Some(Filter::new(move |_, n| accepts(n))), ..options() };
+        block_on(rpcs[0].call_all::<_, u32>("rank", (), options)).expect("called")
+    };
+    assert_eq!(call(Wait::First, |n| n == 2).into_first(), Some((group[2].ch.address(), 2)));
+    assert_eq!(call(Wait::Majority, |n| n > 0).ok().count(), 2);
+    for rows in
+        [call(Wait::First, |_| false), call(Wait::All, |_| panic!("a filter with a defect"))]
+    {
+        assert_eq!(rows.errors().filter(|(m, e)| **e == RpcError::Rejected(*m)).count(), 3);
+    }
+}
+
+#[test]
+fn in_order_the_calls_of_a_member_wait_for_each_other_unless_they_are_out_of_band() {
+    let group = members(2);
+    let shared = Arc::new((tokio::sync::Notify::new(), Mutex::new(Vec::new())));
+    let there = Arc::clone(&shared);
+    let handler = move |_: Caller, n: u32| {
+        let there = Arc::clone(&there);
+        async move {
+            if n == 0 {
+                there.0.notified().await;
+            }
+            assert_ne!(n, 2, "a handler with a defect holds nobody up");
+            there.1.lock().expect("not poisoned").push(n);
+            Ok(())
+        }
+    };
+    let a = adder(&group[0]);
+    let b = Dispatcher::builder(&group[1].ch).in_order().handle("note", handler).build();
+    let to = [group[1].ch.address()];
+    let note = |by: &Dispatcher, n: u32, options| {
+        block_on(by.call_some::<_, ()>(&to, "note", n, options)).expect("called");
+    };
+    (0..4).for_each(|n| note(&a, n, CallOptions { wait: Wait::None, ..options() }));
+    assert_eq!(gauge(&group[1], "requests", |n| n == 4), 4);
+    note(&a, 10, CallOptions { flags: Flags::OOB, ..options() });
+    note(&b, 11, options());
+    shared.0.notify_one();
+    note(&a, 4, options());
+    assert_eq!(*shared.1.lock().expect("not poisoned"), [10, 11, 0, 1, 3, 4]);
 }

@@ -5,10 +5,12 @@ use crate::cluster::Errand;
 use crate::connections::Life;
 use crate::network::Host;
 use rgroups_core::event::{CreditAccount, WindowGauge};
+use rgroups_core::map::{Change, Replica};
 use rgroups_core::protocols::counter::CounterAction;
 use rgroups_core::protocols::lock::LockLoss;
 use rgroups_core::rpc::Wait;
-use rgroups_core::{Duration, OpId, Pool, SendResult, SyncLevel, Time, Trace, Uuid, View};
+use rgroups_core::wire::Value;
+use rgroups_core::{Duration, OpId, Pool, SendResult, SyncLevel, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -113,6 +115,30 @@ pub enum Asked {
     },
 }
 
+/// What happens to the map of an application.
+#[derive(Clone, Debug)]
+pub enum MapFact {
+    /// It begins a change, under this number.
+    Changes(usize, Change),
+    /// That change has ended.
+    Changed(usize, MapEnd),
+    /// Its copy is the one that goes on in this view.
+    InStep(ViewId),
+    /// Sampled at rest.
+    Copy(Replica),
+}
+
+/// How a change of a map has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MapEnd {
+    /// With this answer.
+    Done(Value),
+    /// It was not made, and never will be.
+    NotDone,
+    /// It may have been made, or be made later.
+    Unknown,
+}
+
 /// Something that happened.
 #[derive(Clone, Debug)]
 pub struct Fact {
@@ -176,6 +202,10 @@ pub enum What {
     CarriedOut(OpId, Uuid),
     /// The application answered this call of this member.
     AnswersCall(OpId, Uuid, Given),
+    /// Something happened to its map.
+    Map(MapFact),
+    /// It was told that what follows in this view is not known to be everywhere.
+    NotUniform,
     /// The application uses an object.
     Uses(ObjectCall),
     /// That use ended; a lock is had from here on.

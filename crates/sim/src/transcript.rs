@@ -115,6 +115,8 @@ fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
         What::Used(op, how) => write!(w, "use {}: {}", use_number(*op), result(how, h)),
         What::FetchesState(_, within) => write!(w, "asks for a state, within {within:?}"),
         What::StateTaken(known) => write!(w, "takes a state with {} messages", known.len()),
+        What::Map(fact) => write!(w, "map: {fact:?}"),
+        What::NotUniform => write!(w, "the rest of this view is not uniform"),
         What::GivesBack(op) => write!(w, "gives back {}", use_number(*op)),
         What::LockLost(op, why) => write!(w, "has lost {}: {why:?}", use_number(*op)),
         What::StateRequested(by) => write!(w, "is asked for its state by {}", h.name_of(*by)),

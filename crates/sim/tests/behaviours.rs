@@ -79,7 +79,8 @@ fn messages_with_any_mix_of_flags_arrive_once_and_are_let_go() {
             c.run_for(SECOND);
         }
         let empty = |c: &Cluster| NAMES.iter().all(|n| kept(c, n) == 0);
-        assert!(c.run_until(SECOND * 180, empty), "seed {seed}: all is stable in the end");
+        // The running round may have old reports, and a member reports every 100 s at the latest.
+        assert!(c.run_until(SECOND * 201, empty), "seed {seed}: all is stable in the end");
         for (name, expected) in NAMES.iter().zip(&expected) {
             let mut got = delivered(&c, name);
             got.sort();

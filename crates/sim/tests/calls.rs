@@ -118,6 +118,7 @@ fn check(c: &Cluster, seed: u64) -> BTreeSet<&'static str> {
                     "not sent"
                 }
                 Status::Left => "left",
+                Status::Rejected => "rejected",
                 Status::NotAwaited => "not awaited",
                 Status::Failed(_) | Status::NoSuchMethod => panic!("nobody answers that"),
             });

@@ -3,14 +3,13 @@
 
 use rgroups_core::map::{Change, surviving_part};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::rpc::{Reply, Status};
 use rgroups_core::wire::Value;
-use rgroups_core::{Duration, SendResult, Uuid};
+use rgroups_core::{Duration, Uuid};
 use rgroups_sim::cluster::{Cluster, Settings};
-use rgroups_sim::history::What;
+use rgroups_sim::history::{MapEnd, MapFact, What};
 use rgroups_sim::network::Link;
-use std::collections::BTreeMap;
 
 const SECOND: Duration = Duration::from_secs(1);
 const WITHIN: Duration = Duration::from_secs(5);
@@ -21,14 +20,19 @@ fn key(n: usize) -> Value {
 }
 
 fn group(seed: u64, names: &[&str]) -> Cluster {
+    group_with(StackPlan::udp(), seed, names)
+}
+
+fn group_with(plan: StackPlan, seed: u64, names: &[&str]) -> Cluster {
     let link = Link { loss: 0.02, ..Link::lan() };
-    let plan = StackPlan::udp().insert_below("FRAG2", SequencerConfig::default());
-    let mut c = Cluster::new(Settings { link, ..Settings::new(seed, plan) });
+    let plan = plan.insert_below("FRAG2", SequencerConfig::default());
+    let mut c = Cluster::new(Settings { link, map: true, ..Settings::new(seed, plan) });
     for name in names {
-        c.start_with_state(name, 10 * SECOND);
+        c.start(name);
         assert!(c.run_until(20 * SECOND, |c| c.view(name).is_some()));
     }
     together(&mut c, names);
+    c.run_for(WITHIN);
     c
 }
 
@@ -70,28 +74,22 @@ fn all_equal(c: &Cluster, names: &[&str], why: &str) {
     }
 }
 
-/// All who answered one change answered the same.
-fn answers_agree(c: &Cluster) -> usize {
-    let mut agreed = 0;
-    for f in &c.history().facts {
-        let What::CallEnded(op, SendResult::Called(outcome)) = &f.what else { continue };
-        let answers: BTreeMap<Uuid, &Reply> = outcome
-            .rows
-            .iter()
-            .filter_map(|r| match &r.status {
-                Status::Answered(reply) => Some((r.member, reply)),
-                _ => None,
-            })
-            .collect();
-        let Some(first) = answers.values().next() else { continue };
-        assert!(answers.values().all(|a| a == first), "{op:?}: {answers:?}");
-        agreed += 1;
-    }
-    agreed
+/// How changes have ended, by their numbers.
+fn ends(c: &Cluster) -> impl Iterator<Item = (usize, &MapEnd)> {
+    c.history().facts.iter().filter_map(|f| match &f.what {
+        What::Map(MapFact::Changed(n, end)) => Some((*n, end)),
+        _ => None,
+    })
+}
+
+/// A death or a join is no reason for a change to fail.
+fn all_are_done(c: &Cluster) {
+    assert!(ends(c).count() > 500);
+    assert_eq!(ends(c).find(|(_, end)| !matches!(end, MapEnd::Done(_))), None);
 }
 
 #[test]
-fn copies_are_equal_and_answers_agree_when_the_sequencer_dies() {
+fn copies_are_equal_and_all_changes_are_done_when_the_sequencer_dies() {
     for seed in 0..4 {
         let mut c = group(seed, &NAMES);
         all_change(&mut c, &NAMES, 2 * SECOND);
@@ -101,7 +99,7 @@ fn copies_are_equal_and_answers_agree_when_the_sequencer_dies() {
         all_change(&mut c, &NAMES[1..], 2 * SECOND);
         c.run_for(WITHIN + SECOND);
         all_equal(&c, &NAMES[1..], &format!("seed {seed}"));
-        assert!(answers_agree(&c) > 500);
+        all_are_done(&c);
     }
 }
 
@@ -118,27 +116,10 @@ fn of_those_who_put_an_absent_key_at_once_one_does() {
             })
             .collect();
         c.run_for(3 * SECOND);
-        let won = |op| {
-            c.history().facts.iter().any(|f| match &f.what {
-                What::CallEnded(ended, SendResult::Called(o)) if *ended == op => {
-                    o.rows[0].status == Status::Answered(Reply::Value(Value::Null))
-                }
-                _ => false,
-            })
-        };
+        let won = |op| ends(&c).any(|end| end == (op, &MapEnd::Done(Value::Null)));
         assert_eq!(ops.into_iter().filter(|op| won(*op)).count(), 1, "key {n}");
     }
     all_equal(&c, &NAMES, "at the end");
-}
-
-/// A change that a joiner has with its state is not carried out there, and not awaited in vain.
-fn none_is_awaited_in_vain(c: &Cluster) {
-    for f in &c.history().facts {
-        let What::CallEnded(op, SendResult::Called(outcome)) = &f.what else { continue };
-        for row in &outcome.rows {
-            assert!(!matches!(row.status, Status::TimedOut { .. }), "{op:?}: {row:?}");
-        }
-    }
 }
 
 #[test]
@@ -146,14 +127,13 @@ fn who_joins_while_others_change_has_what_they_have() {
     for seed in 0..4 {
         let mut c = group(seed, &NAMES[..3]);
         all_change(&mut c, &NAMES[..3], SECOND);
-        c.start_with_state("D", 10 * SECOND);
+        c.start("D");
         all_change(&mut c, &NAMES[..3], 4 * SECOND);
         together(&mut c, &NAMES);
         all_change(&mut c, &NAMES, SECOND);
         c.run_for(WITHIN + SECOND);
         all_equal(&c, &NAMES, &format!("seed {seed}"));
-        answers_agree(&c);
-        none_is_awaited_in_vain(&c);
+        all_are_done(&c);
     }
 }
 
@@ -177,11 +157,50 @@ fn after_a_merge_all_have_the_copy_of_the_part_that_all_compute() {
         let ids: Vec<Uuid> =
             ["A", "B", "C"].map(|n| c.history().id(c.life(n).expect("it runs"))).into();
         assert!(part.members.len() == 3 && ids.iter().all(|id| part.members.contains(id)));
-        c.fetch_state("D", Some("A"), 10 * SECOND);
+        c.run_for(WITHIN);
+        assert_eq!(c.copy("D").cloned(), kept);
         all_change(&mut c, &NAMES[..3], SECOND);
         c.run_for(WITHIN + SECOND);
         all_change(&mut c, &NAMES, SECOND);
         c.run_for(WITHIN + SECOND);
         all_equal(&c, &NAMES, &format!("seed {seed}"));
     }
+}
+
+fn five_with_primary() -> (Cluster, [&'static str; 5]) {
+    let names = ["A", "B", "C", "D", "E"];
+    let plan = StackPlan::udp().insert_above("GMS", PrimaryConfig::default());
+    let plan = plan.with("PRIMARY", "quorum", "3").with("PRIMARY", "minority", "refuse");
+    (group_with(plan, 1, &names), names)
+}
+
+/// Waits for the end of a change.
+fn put(c: &mut Cluster, by: &str, value: i32) -> MapEnd {
+    let change = Change::Put { key: key(0), value: Value::Int(value) };
+    let number = c.change(by, &change, 100 * SECOND).expect("it runs");
+    c.run_for(101 * SECOND);
+    ends(c).find(|(n, _)| *n == number).expect("it has ended").1.clone()
+}
+
+#[test]
+fn a_sequencer_that_is_cut_off_does_not_take_its_change_for_done() {
+    let (mut c, names) = five_with_primary();
+    c.partition(&[&names[..1], &names[1..]]);
+    assert_eq!(put(&mut c, "A", 1), MapEnd::Unknown);
+    assert_eq!(put(&mut c, "A", 2), MapEnd::NotDone);
+    assert_eq!(put(&mut c, "B", 3), MapEnd::Done(Value::Null));
+}
+
+#[test]
+fn the_copy_of_the_primary_part_goes_on_though_the_other_one_is_larger() {
+    let (mut c, names) = five_with_primary();
+    c.partition(&[&names[..3], &names[3..]]);
+    c.run_for(100 * SECOND);
+    c.partition(&[&names[..2], &names[2..]]);
+    together(&mut c, &names[2..]);
+    assert_eq!(put(&mut c, "A", 1), MapEnd::Done(Value::Null));
+    c.heal();
+    together(&mut c, &names);
+    assert_eq!(put(&mut c, "E", 2), MapEnd::Done(Value::Int(1)));
+    all_equal(&c, &names, "merged");
 }

@@ -13,16 +13,19 @@ pub struct Headers {
 impl Headers {
     /// The header of protocol `id`.
     #[must_use]
+    #[inline]
     pub fn get(&self, id: ProtId) -> Option<&Header> {
         self.list.iter().find(|(i, _)| *i == id).map(|(_, h)| h)
     }
 
     /// The header of protocol `id`, to be changed.
+    #[inline]
     pub fn get_mut(&mut self, id: ProtId) -> Option<&mut Header> {
         self.list.iter_mut().find(|(i, _)| *i == id).map(|(_, h)| h)
     }
 
     /// Adds a header, replacing one of the same protocol in its place.
+    #[inline]
     pub fn put(&mut self, id: ProtId, header: Header) {
         match self.get_mut(id) {
             Some(h) => *h = header,
@@ -31,6 +34,7 @@ impl Headers {
     }
 
     /// Removes the header of protocol `id`.
+    #[inline]
     pub fn remove(&mut self, id: ProtId) -> Option<Header> {
         let at = self.list.iter().position(|(i, _)| *i == id)?;
         Some(self.list.remove(at).1)

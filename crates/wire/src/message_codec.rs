@@ -121,8 +121,12 @@ impl Message {
     /// `Message.getLength`): bytes for byte payloads, 0 for an empty message, the computed size for
     /// objects, the sum for messages that contain messages.
     #[must_use]
+    #[inline]
     pub fn length(&self) -> usize {
-        self.body.length()
+        match &self.body {
+            Body::Bytes(Some(bytes)) => bytes.len(),
+            other => other.length(),
+        }
     }
 
     fn encode_with(&self, addresses: Addresses<'_>, w: &mut impl Writer) {

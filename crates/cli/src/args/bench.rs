@@ -15,7 +15,10 @@ impl BenchAction {
             BenchAction::Rpc(a) => Some(&mut a.team),
             BenchAction::Rtt(calls) | BenchAction::Rsvp { calls, .. } => Some(&mut calls.team),
             BenchAction::Join(a) | BenchAction::Crash(a) => Some(&mut a.team),
-            BenchAction::Compare { .. } | BenchAction::Table(_) | BenchAction::Overload(_) => None,
+            BenchAction::Idle(_)
+            | BenchAction::Compare { .. }
+            | BenchAction::Table(_)
+            | BenchAction::Overload(_) => None,
         }
     }
 }
@@ -68,6 +71,9 @@ pub(crate) enum BenchAction {
         /// When a member acknowledges.
         #[arg(long, value_enum, default_value_t = Level::Deliver)]
         level: Level,
+        /// The order in which the multicasts are received.
+        #[arg(long, value_enum, default_value_t)]
+        order: MulticastOrder,
     },
     /// Members call methods of each other: a mix of reads and writes, as in UPerf of JGroups.
     ///
@@ -88,6 +94,10 @@ pub(crate) enum BenchAction {
     ///
     /// Example: rgroups bench crash --nodes 4 --oldest
     Crash(ChangeArgs),
+    /// Many members in this one process: how long they take to form a group, and what they cost at rest.
+    ///
+    /// Example: rgroups bench idle --nodes 128
+    Idle(IdleArgs),
     /// Two results side by side; exit code 6: the second is worse by more than the tolerance.
     ///
     /// Example: rgroups bench compare before.json after.json
@@ -133,6 +143,8 @@ pub(crate) enum MulticastOrder {
     Fifo,
     /// All in one order, the same at every member; it is checked.
     Total,
+    /// The same, and each only when every member has it.
+    Uniform,
 }
 
 impl MulticastOrder {
@@ -141,6 +153,7 @@ impl MulticastOrder {
         match self {
             MulticastOrder::Fifo => "fifo",
             MulticastOrder::Total => "total",
+            MulticastOrder::Uniform => "uniform",
         }
     }
 }
@@ -162,6 +175,16 @@ pub(crate) struct CallArgs {
     /// So many calls before them do not count.
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     pub(crate) warm_up: u64,
+    /// After every round the same calls over bare sockets.
+    #[arg(long)]
+    pub(crate) floor: bool,
+    /// The applications drive their members themselves, on one thread (`connect_pumped`).
+    #[arg(long)]
+    pub(crate) pumped: bool,
+    /// The same with members of this toolkit. `java` needs the class path of JGroups in
+    /// RGROUPS_JGROUPS_CP, and a JDK.
+    #[arg(long, value_enum, value_name = "PEER")]
+    pub(crate) peer: Option<Other>,
 }
 
 /// Calls of methods.
@@ -187,6 +210,10 @@ pub(crate) struct RpcArgs {
     /// Calls need not be in the order of other messages.
     #[arg(long)]
     pub(crate) oob: bool,
+    /// The same with members of this toolkit. `java` needs the class path of JGroups in
+    /// RGROUPS_JGROUPS_CP, and a JDK.
+    #[arg(long, value_enum, value_name = "PEER")]
+    pub(crate) peer: Option<Other>,
     /// How long a round takes.
     #[arg(long, value_parser = duration, default_value = "5s", value_name = "TIME")]
     pub(crate) time: Duration,
@@ -209,6 +236,21 @@ pub(crate) struct ChangeArgs {
     /// The oldest member goes, which is the coordinator, and not the youngest.
     #[arg(long)]
     pub(crate) oldest: bool,
+    /// The same with members of this toolkit. `java` needs the class path of JGroups in
+    /// RGROUPS_JGROUPS_CP, and a JDK.
+    #[arg(long, value_enum, value_name = "PEER")]
+    pub(crate) peer: Option<Other>,
+}
+
+/// Members that do nothing.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct IdleArgs {
+    /// How many members.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=512))]
+    pub(crate) nodes: u16,
+    /// How long they rest.
+    #[arg(long, value_parser = duration, default_value = "10s", value_name = "TIME")]
+    pub(crate) time: Duration,
 }
 
 /// The levels of a synchronous send.
@@ -299,6 +341,10 @@ pub(crate) enum Peer {
     Member,
     /// A member that calls, or answers.
     Caller,
+    /// The same, on one thread with its application.
+    Pumped,
+    /// Bare sockets that call, or answer.
+    Echo,
     /// A member that calls methods, and has them.
     Invoker,
     /// A member that tells when its view changes.
@@ -309,7 +355,7 @@ pub(crate) enum Peer {
     Java,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct BenchMemberArgs {
     #[arg(long, value_enum)]
     pub(crate) peer: Peer,

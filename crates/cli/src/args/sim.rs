@@ -110,7 +110,8 @@ pub(crate) enum SimAction {
 pub(crate) struct SimShape {
     /// The fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
     /// apart, strangers or mixed;
-    /// `all` stands for all of them and their variants. For `run` also several, separated by
+    /// `all` stands for all of them and their variants, `blocks` for locks, counters, a map, total order
+    /// and calls under churn, partition, slow and mixed. For `run` also several, separated by
     /// commas, of which each seed takes the next; `sends` stands for lossy, burst, slow, frozen, churn
     /// and star with `--sends`.
     #[arg(long, default_value = "lossy")]
@@ -139,6 +140,9 @@ pub(crate) struct SimShape {
     /// Members have LOCK and PRIMARY, and use locks (docs/locks.md).
     #[arg(long)]
     pub(crate) locks: bool,
+    /// Members have SEQUENCER and PRIMARY, and share a map (docs/map.md).
+    #[arg(long)]
+    pub(crate) maps: bool,
     /// Members at the start.
     #[arg(long, default_value_t = 5)]
     pub(crate) members: usize,

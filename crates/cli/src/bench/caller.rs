@@ -7,6 +7,8 @@ use super::process::{orders, tell};
 use crate::args::{BenchMemberArgs, Level};
 use bytes::{Bytes, BytesMut};
 use rgroups::{Address, Channel, Event, Events, Message, Sync, SyncLevel};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 /// The first byte of a message that is to be sent back.
@@ -20,7 +22,35 @@ type Latencies = hdrhistogram::Histogram<u64>;
 
 /// Runs the process until its parent goes.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
-    let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    let (ch, events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
+    serve(a, ch, events).await
+}
+
+/// The same on one thread, which turns the member whenever the application waits. The runtime has its own
+/// meanwhile, for orders and timers.
+pub(super) async fn run_pumped(a: &BenchMemberArgs) -> Result<(), String> {
+    const TURN: Duration = Duration::from_millis(10);
+    let a = a.clone();
+    let work = tokio::task::spawn_blocking(move || {
+        let (mut pump, events) =
+            builder(&a)?.connect_pumped(&a.cluster).map_err(|e| e.to_string())?;
+        while pump.channel().is_none() && pump.pump(TURN) {}
+        let mut serving = pin!(serve(&a, pump.channel().ok_or("it could not join")?, events));
+        loop {
+            if let Poll::Ready(done) =
+                serving.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            {
+                return done;
+            }
+            if !pump.pump(TURN) {
+                return Ok(());
+            }
+        }
+    });
+    work.await.map_err(|e| e.to_string())?
+}
+
+async fn serve(a: &BenchMemberArgs, ch: Channel, mut events: Events) -> Result<(), String> {
     let mut orders = orders();
     let members = await_members(a.nodes, &ch, &mut events).await?;
     tell(&Report::Ready { at: None });
@@ -64,13 +94,7 @@ async fn call(
         }
         Some(level) => {
             let sync = Sync { level, timeout: Some(timeout), to: None };
-            let sending = tokio::spawn(synchronous(
-                calls.count,
-                first(TELLS),
-                sync,
-                members.len(),
-                ch.clone(),
-            ));
+            let sending = synchronous(calls.count, first(TELLS), sync, members.len(), ch.clone());
             // What this member multicasts comes to itself too, and is acknowledged when it is taken.
             consume_until_done(sending, events).await?
         }
@@ -98,6 +122,8 @@ async fn round_trips(
     events: &mut Events,
 ) -> Result<Latencies, String> {
     let mut latencies = histogram().ok_or("no memory for latencies")?;
+    // One timer that is put off: a new one for each call would wake the runtime.
+    let mut deadline = pin!(tokio::time::sleep(timeout));
     for n in 0..count {
         let began = Instant::now();
         let answered = async {
@@ -111,9 +137,10 @@ async fn round_trips(
                 }
             }
         };
-        match tokio::time::timeout(timeout, answered).await {
-            Ok(answered) => answered?,
-            Err(_) => return Err(format!("call {n}: no answer in {timeout:?}")),
+        deadline.as_mut().reset((began + timeout).into());
+        tokio::select! {
+            answered = answered => answered?,
+            () = &mut deadline => return Err(format!("call {n}: no answer in {timeout:?}")),
         }
         latencies.saturating_record(began.elapsed().as_nanos() as u64);
     }
@@ -141,12 +168,13 @@ async fn synchronous(
 }
 
 async fn consume_until_done(
-    mut sending: tokio::task::JoinHandle<Result<Latencies, String>>,
+    sending: impl Future<Output = Result<Latencies, String>>,
     events: &mut Events,
 ) -> Result<Latencies, String> {
+    let mut sending = pin!(sending);
     loop {
         tokio::select! {
-            done = &mut sending => return done.map_err(|e| e.to_string())?,
+            done = &mut sending => return done,
             event = events.next() => {
                 if event.is_none() {
                     return Err("the channel closed".to_owned());

@@ -1,5 +1,7 @@
 //! The parent of `rtt` and `rsvp`.
 
+use super::beside::{self, Named};
+use super::java;
 use super::load::{Calls, Figures, Order, Report};
 use super::result::{median, percentiles};
 use super::team::{self, Team};
@@ -24,42 +26,58 @@ struct Row {
 pub(super) async fn run(a: &CallArgs, level: Option<Level>, json: bool) -> Result<(), Failure> {
     team::check(&a.team)?;
     let timeout_ms = a.team.timeout.as_millis() as u64;
-    let mut team = Team::start(&a.team, Peer::Caller).await?;
-    let mut rows = Vec::new();
-    for number in 0..=a.rounds {
-        let count = if number == 0 { a.warm_up } else { a.count };
-        if count == 0 {
-            continue;
+    let mut java = Team::start_other(&a.team, a.peer, Peer::Caller).await?;
+    let mut team = Team::start(&a.team, if a.pumped { Peer::Pumped } else { Peer::Caller }).await?;
+    let mut floor = match a.floor {
+        true => Some(Team::start(&a.team, Peer::Echo).await?),
+        false => None,
+    };
+    let calls = |count| Calls { level, count, size: a.size, timeout_ms };
+    if a.warm_up > 0 {
+        let began = Instant::now();
+        while let Some(java) = java.as_mut().filter(|_| began.elapsed() < java::WARM_UP) {
+            round(java, calls(a.warm_up), a).await?;
         }
-        let row = round(&mut team, Calls { level, count, size: a.size, timeout_ms }, a).await?;
-        if number > 0 {
+        round(&mut team, calls(a.warm_up), a).await?;
+    }
+    let (mut rows, mut of_floor, mut of_java) = (Vec::new(), Vec::new(), Vec::new());
+    for number in 1..=a.rounds {
+        let all = [
+            ("", Some(&mut team), &mut rows),
+            (", floor", floor.as_mut(), &mut of_floor),
+            (", java", java.as_mut(), &mut of_java),
+        ];
+        for (who, team, rows) in all {
+            let Some(team) = team else { continue };
+            let row = round(team, calls(a.count), a).await?;
             if !json {
-                output::line(&format!("round {number}: {}", row.text()));
+                output::line(&format!("round {number}{who}: {}", row.text()));
             }
             rows.push(row);
         }
     }
     let median = |of: fn(&Row) -> f64| median(rows.iter().map(of).collect());
     let (p50, p99) = (median(|r| r.latency_us[0]), median(|r| r.latency_us[1]));
-    if json {
-        let result = json!({
-            "schema": 1, "bench": if level.is_some() { "rsvp" } else { "rtt" },
-            "version": env!("CARGO_PKG_VERSION"), "transport": a.team.transport.name(),
-            "nodes": a.team.nodes, "size": a.size, "count": a.count,
-            "level": level,
-            "config": a.team.stack.config, "define": a.team.stack.define,
-            "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
-            "median": {
-                "latency_p50_us": p50, "latency_p99_us": p99,
-                "latency_p99.9_us": median(|r| r.latency_us[2]),
-                "cpu_us_per_call": median(|r| r.cpu),
-            },
-        });
-        output::line(&result.to_string());
-    } else {
-        let (p50, p99) = (p50.unwrap_or(0.0), p99.unwrap_or(0.0));
-        output::line(&format!("median:  p50 {p50:.1} µs, p99 {p99:.1} µs"));
-    }
+    let mut result = json!({
+        "schema": 1, "bench": if level.is_some() { "rsvp" } else { "rtt" },
+        "version": env!("CARGO_PKG_VERSION"), "transport": a.team.transport.name(),
+        "nodes": a.team.nodes, "size": a.size, "count": a.count,
+        "level": level, "order": a.team.order.name(), "pumped": a.pumped,
+        "config": a.team.stack.config, "define": a.team.stack.define,
+        "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
+        "median": {
+            "latency_p50_us": p50, "latency_p99_us": p99,
+            "latency_p99.9_us": median(|r| r.latency_us[2]),
+            "cpu_us_per_call": median(|r| r.cpu),
+        },
+    });
+    let figures: [Named<Row>; 2] =
+        [("latency_p50_us", |r| r.latency_us[0]), ("latency_p99_us", |r| r.latency_us[1])];
+    let mut text =
+        format!("median:  p50 {:.1} µs, p99 {:.1} µs", p50.unwrap_or(0.0), p99.unwrap_or(0.0));
+    text += &beside::compare(&mut result, "floor", &rows, &of_floor, &figures);
+    text += &beside::compare(&mut result, "java", &rows, &of_java, &figures);
+    output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! The parent of `join` and `crash`: members go and come, and the others tell when they know.
 
+use super::beside;
 use super::load::{Report, clock};
 use super::result::median;
 use super::team::{self, READY_WITHIN, Team};
@@ -36,16 +37,19 @@ struct Row {
 /// One of the figures of a round.
 type Figure = fn(&Row) -> f64;
 
-/// Runs the command.
-pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<(), Failure> {
-    team::check(&a.team)?;
-    let mut team = Team::new(&a.team, Peer::Watcher)?;
+/// All rounds of a team that has nobody yet; and how long its first member took, alone.
+async fn rounds(
+    mut team: Team,
+    a: &ChangeArgs,
+    change: Change,
+    json: bool,
+) -> Result<(f64, Vec<Row>), Failure> {
     let alone = joined(&mut team, READY_WITHIN).await?.0;
     for _ in 1..a.team.nodes {
         joined(&mut team, READY_WITHIN).await?;
     }
     if !json && change == Change::Join {
-        output::line(&format!("the first member, alone: {alone:.1} ms"));
+        output::line(&format!("the first {}, alone: {alone:.1} ms", team.what));
     }
     let mut rows = Vec::new();
     for number in 1..=a.rounds {
@@ -53,26 +57,42 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
         let (joined, seen) = joined(&mut team, a.team.timeout).await?;
         let row = Row { gone, joined, seen };
         if !json {
-            output::line(&format!("round {number}: {}", row.text(change)));
+            output::line(&format!("round {number}, a {}: {}", team.what, row.text(change)));
         }
         rows.push(row);
     }
+    Ok((alone, rows))
+}
+
+/// Runs the command.
+pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<(), Failure> {
+    team::check(&a.team)?;
+    let java = match a.peer {
+        Some(_) => Some(rounds(Team::of_java(&a.team, Peer::Watcher)?, a, change, json).await?),
+        None => None,
+    };
+    let (alone, rows) = rounds(Team::new(&a.team, Peer::Watcher)?, a, change, json).await?;
     let middle = |of: Figure| median(rows.iter().map(of).collect()).unwrap_or(0.0);
     let most = |of: Figure| rows.iter().map(of).fold(0.0, f64::max);
     let (first, last) = match change {
         Change::Join => (Row::joined as Figure, Row::seen as Figure),
         Change::Crash => (Row::gone_first as Figure, Row::gone_last as Figure),
     };
+    let mut result = json!({
+        "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
+        "transport": a.team.transport.name(), "nodes": a.team.nodes, "count": a.rounds,
+        "oldest": a.oldest, "first_member_ms": alone,
+        "config": a.team.stack.config, "define": a.team.stack.define,
+        "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
+        "median": {"first_ms": middle(first), "last_ms": middle(last), "alone_ms": alone},
+        "max": {"first_ms": most(first), "last_ms": most(last)},
+    });
+    let mut of_java = String::new();
+    if let Some((their_first, theirs)) = java {
+        of_java = beside::compare(&mut result, "java", &rows, &theirs, &[("last_ms", last)]);
+        beside::compare(&mut result, "java", &[alone], &[their_first], &[("alone_ms", |ms| *ms)]);
+    }
     if json {
-        let result = json!({
-            "schema": 1, "bench": change.name(), "version": env!("CARGO_PKG_VERSION"),
-            "transport": a.team.transport.name(), "nodes": a.team.nodes, "count": a.rounds,
-            "oldest": a.oldest, "first_member_ms": alone,
-            "config": a.team.stack.config, "define": a.team.stack.define,
-            "rounds": rows.iter().map(Row::json).collect::<Vec<_>>(),
-            "median": {"first_ms": middle(first), "last_ms": middle(last)},
-            "max": {"first_ms": most(first), "last_ms": most(last)},
-        });
         output::line(&result.to_string());
     } else {
         let (at, all) = match change {
@@ -80,7 +100,7 @@ pub(super) async fn run(a: &ChangeArgs, change: Change, json: bool) -> Result<()
             Change::Crash => ("first view without it", "at all"),
         };
         output::line(&format!(
-            "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms",
+            "median:  {at} {:.1} ms, {all} {:.1} ms; at most {:.1} and {:.1} ms{of_java}",
             middle(first),
             middle(last),
             most(first),

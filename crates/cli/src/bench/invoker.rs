@@ -9,8 +9,8 @@ use crate::args::BenchMemberArgs;
 use bytes::Bytes;
 use rgroups::rpc::{CallOptions, Dispatcher};
 use rgroups::{Address, Channel, Flags};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 type Latencies = hdrhistogram::Histogram<u64>;
@@ -61,21 +61,20 @@ async fn take_part(
     let (cpu, began) = (machine::own_us(), Instant::now());
     let callers = if index < mix.clients { usize::from(mix.callers) } else { 0 };
     let end = began + Duration::from_millis(mix.for_ms);
+    let all = Arc::new(Mutex::new(Taken::new()?));
     let start = |n| {
         let caller = Invoker { members: members.to_vec(), own: index, mix, rpc: rpc.clone() };
-        tokio::spawn(caller.call_until(end, n))
+        tokio::spawn(caller.call_until(end, n, Arc::clone(&all)))
     };
     let running: Vec<_> = (0..callers).map(start).collect();
-    let mut all = Taken::new()?;
     for caller in running {
-        let taken = caller.await.map_err(|e| e.to_string())??;
-        let together = all.reads.add(taken.reads).and(all.writes.add(taken.writes));
-        together.map_err(|e| e.to_string())?;
+        caller.await.map_err(|e| e.to_string())??;
     }
     if callers == 0 {
         // It answers meanwhile, which is to be counted too.
         tokio::time::sleep_until(end.into()).await;
     }
+    let all = all.lock().map_err(|e| e.to_string())?;
     Ok(Figures {
         delivered: all.reads.len() + all.writes.len(),
         wall_us: began.elapsed().as_micros() as u64,
@@ -104,20 +103,24 @@ struct Invoker {
 
 impl Invoker {
     /// Calls, waits for the end of the call, and calls again.
-    async fn call_until(self, end: Instant, number: usize) -> Result<Taken, String> {
+    async fn call_until(
+        self,
+        end: Instant,
+        number: usize,
+        taken: Arc<Mutex<Taken>>,
+    ) -> Result<(), String> {
         let Mix { reads, size, oob, timeout_ms, .. } = self.mix;
         let flags = if oob { Flags::OOB } else { Flags::empty() };
         let timeout = Duration::from_millis(timeout_ms);
         let options = CallOptions { timeout, flags, ..CallOptions::default() };
         let (key, payload) = (Bytes::from_static(&[0; 8]), Bytes::from(vec![0; size]));
         let copies = self.copies();
-        let mut taken = Taken::new()?;
         // So that the callers of a process neither read at the same time nor at the same member.
         let (mut share, mut to) = (number * 29 % 100, number);
         loop {
             let began = Instant::now();
             if began >= end {
-                return Ok(taken);
+                return Ok(());
             }
             share += usize::from(reads);
             let is_read = share >= 100;
@@ -130,6 +133,7 @@ impl Invoker {
             };
             let rows = self.rpc.call_bytes(to, method, args, options.clone()).await;
             rows.and_then(|rows| rows.all_ok()).map_err(|e| format!("{method}: {e}"))?;
+            let mut taken = taken.lock().map_err(|e| e.to_string())?;
             let all = if is_read { &mut taken.reads } else { &mut taken.writes };
             all.saturating_record(began.elapsed().as_nanos() as u64);
         }

@@ -14,8 +14,11 @@ const SOURCE: &str = include_str!("java/Bench.java");
 /// What one member may use; as much as it needs, and no collection for lack of memory.
 const HEAP: &str = "-Xmx1g";
 
+/// A JVM is at its speed after this time (the compiler of hot code takes a third of the processor before).
+pub(super) const WARM_UP: std::time::Duration = std::time::Duration::from_secs(25);
+
 /// The class path, or what to do without one.
-pub(super) fn class_path() -> Result<String, Failure> {
+fn class_path() -> Result<String, Failure> {
     std::env::var(CLASS_PATH).map_err(|_| {
         Failure::usage(format!("--peer java: {CLASS_PATH} is not set"))
             .hint("set it to the class path of JGroups 5.5")
@@ -35,6 +38,9 @@ pub(super) fn command(number: usize, shape: &Shape) -> Result<Command, Failure> 
     let mut java = Command::new("java");
     java.args([HEAP, "-Djava.net.preferIPv4Stack=true", "-Djgroups.bind_addr=127.0.0.1"]);
     java.arg("-Djava.util.logging.SimpleFormatter.format=%4$s %5$s%6$s%n");
+    java.arg(format!("-Dbench.role={:?}", shape.role));
+    // With its default queue it drops most of a flood of small messages, and does not get to the end.
+    java.arg("-Djgroups.bundler.capacity=64k");
     let port = match shape.transport {
         Transport::Udp => {
             // Apart from our own members, and from whoever else uses the file's group here.
@@ -47,14 +53,14 @@ pub(super) fn command(number: usize, shape: &Shape) -> Result<Command, Failure> 
             let all: Vec<String> = shape.hosts.iter().map(at).collect();
             java.arg(format!("-Djgroups.tcpping.initial_hosts={}", all.join(",")));
             java.arg("-Djgroups.tcp.port_range=0");
-            shape.hosts.get(number).map_or(0, std::net::SocketAddr::port)
+            shape.hosts.get(number).or(shape.hosts.first()).map_or(0, std::net::SocketAddr::port)
         }
     };
     java.args(["-cp", &class_path()?]).arg(&source);
     java.arg(format!("{}.xml", shape.transport.name()));
     java.args([&number.to_string(), &shape.nodes.to_string()]);
     java.arg(format!("{}-java", shape.cluster)).arg(port.to_string());
-    if shape.order == MulticastOrder::Total {
+    if shape.order != MulticastOrder::Fifo {
         java.arg("SEQUENCER");
     }
     Ok(java)

@@ -2,7 +2,8 @@
 //!
 //! A message begins with 16 bytes: its kind and round, its number, and for one in
 //! [`STAMP_EVERY`] when it was sent. After its last message a sender sends one more that says how
-//! many there were. Numbers of one sender must come in order and without a gap.
+//! many there were. Numbers of one sender must come in order and without a gap. The length of every message
+//! is checked, and all of the content of those that have a time.
 
 use crate::args::Level;
 use serde::{Deserialize, Serialize};
@@ -154,10 +155,24 @@ pub(super) fn clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
 }
 
-/// Writes the beginning of data message `number` of `round`.
-pub(super) fn stamp(head: &mut [u8], round: u16, number: u64) {
-    let sent = if number.is_multiple_of(STAMP_EVERY) { clock() } else { 0 };
-    write(head, u64::from(round) << ROUND_SHIFT | number, sent);
+/// Writes data message `number` of `round`.
+pub(super) fn stamp(message: &mut [u8], round: u16, number: u64) {
+    let mut sent = 0;
+    if number.is_multiple_of(STAMP_EVERY) {
+        message.iter_mut().enumerate().for_each(|(at, b)| *b = content(number, at));
+        sent = clock();
+    }
+    write(message, u64::from(round) << ROUND_SHIFT | number, sent);
+}
+
+/// The byte at this place of a message that has a time.
+fn content(number: u64, at: usize) -> u8 {
+    ((number / STAMP_EVERY) as u8).wrapping_add(at as u8)
+}
+
+fn is_intact(message: &[u8], number: u64) -> bool {
+    let bytes = message[HEAD..].iter().enumerate();
+    bytes.fold(0, |wrong, (i, b)| wrong | b ^ content(number, HEAD + i)) == 0
 }
 
 /// Writes the message behind `count` others.
@@ -224,6 +239,9 @@ impl Intake {
         self.delivered += 1;
         self.bytes += message.len() as u64;
         let sent = rest.first_chunk::<8>().map_or(0, |b| u64::from_be_bytes(*b));
+        if message.len() != self.round.size || sent != 0 && !is_intact(message, number) {
+            return Err(format!("message {number} of process {from} is not what was sent"));
+        }
         if sent != 0 {
             self.latency.saturating_record(clock().saturating_sub(sent).max(1));
         }
@@ -287,6 +305,16 @@ mod tests {
         };
         assert_eq!(order([0, 1, 1, 0]), order([0, 1, 1, 0]));
         assert_ne!(order([0, 1, 1, 0]), order([0, 1, 0, 1]));
+    }
+
+    #[test]
+    fn a_changed_byte_and_another_length_are_noticed() {
+        let mut m = [0; 40];
+        stamp(&mut m, 3, 0);
+        let take = |m: &[u8]| Intake::new(Round { size: 40, ..ROUND }).expect("fits").take(0, m);
+        assert!(take(&m).is_ok() && take(&m[..39]).is_err());
+        m[39] ^= 1;
+        assert!(take(&m).is_err());
     }
 
     #[test]

@@ -5,15 +5,12 @@ use super::load::{Figures, Order, Report, Round};
 use super::machine;
 use super::result::{Measured, Outcome};
 use super::team::{self, Team};
-use crate::args::{McastArgs, MulticastOrder, Other, Peer, TeamArgs, Transport};
+use crate::args::{McastArgs, MulticastOrder, Peer, TeamArgs, Transport};
 use crate::failure::Failure;
 use crate::output;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
-
-/// A JVM is at its speed after this time (the compiler of hot code takes a third of the processor before).
-const JAVA_WARM_UP: Duration = Duration::from_secs(25);
 
 /// Runs `mcast`.
 pub(super) async fn run(a: &McastArgs, json: bool) -> Result<(), Failure> {
@@ -38,21 +35,11 @@ async fn measure(a: &McastArgs, bench: &str, peer: Peer, json: bool) -> Result<(
     if a.senders.is_some_and(|s| s > a.team.nodes) {
         return Err(Failure::usage(format!("--senders: there are only {} members", a.team.nodes)));
     }
-    if a.peer == Some(Other::Java) {
-        java::class_path()?;
-    }
+    let mut java = Team::start_other(&a.team, a.peer, Peer::Member).await?;
     let mut members = Team::start(&a.team, peer).await?;
     let mut floor = match a.floor {
         true => Some(Team::start(&a.team, Peer::Floor).await?),
         false => None,
-    };
-    let mut java = match a.peer {
-        Some(Other::Java) => {
-            let team = Team::start(&a.team, Peer::Java).await;
-            java::clean_up();
-            Some(team?)
-        }
-        None => None,
     };
     let mut outcome = Outcome::new(a, bench);
     for number in 0..=u16::from(a.rounds) {
@@ -65,13 +52,13 @@ async fn measure(a: &McastArgs, bench: &str, peer: Peer, json: bool) -> Result<(
             count: if warm_up { None } else { a.count },
             slow_us: a.slow.as_micros() as u64,
         };
-        let warm_java = Round { for_ms: JAVA_WARM_UP.as_millis() as u64, ..round };
+        let warm_java = Round { for_ms: java::WARM_UP.as_millis() as u64, ..round };
         let patience = a.team.timeout;
         if warm_up && a.warm_up.is_zero() {
             continue;
         }
         let ours = take_part(&mut members, round, patience).await?;
-        if a.order == MulticastOrder::Total {
+        if a.order != MulticastOrder::Fifo {
             one_order(&ours)?;
         }
         let bare = also(&mut floor, round, patience).await?;

@@ -1,7 +1,7 @@
 //! A member of a group in a process of its own: joins, waits for the others, and then sends and
 //! receives rounds.
 
-use super::load::{Figures, HEAD, Intake, Order, Report, Round, stamp, stamp_last};
+use super::load::{Figures, Intake, Order, Report, Round, stamp, stamp_last};
 use super::machine;
 use super::process::{orders, tell};
 use super::team::in_order;
@@ -155,7 +155,7 @@ impl Slab {
             self.rest = BytesMut::zeroed(SLAB.max(self.size));
         }
         let mut message = self.rest.split_to(self.size);
-        stamp(&mut message[..HEAD]);
+        stamp(&mut message);
         message.freeze()
     }
 }

@@ -6,13 +6,16 @@
 //! ([`rpc`]), members that come and go ([`changes`]). A process is a member of a group ([`member`],
 //! [`caller`], [`invoker`], [`watcher`]) or bare sockets; what they send and tell is in [`load`].
 
+mod beside;
 mod caller;
 mod calls;
 mod changes;
 mod compare;
+mod echo;
 mod floor;
 mod floor_tcp;
 mod floor_udp;
+mod idle;
 mod invoker;
 mod java;
 mod load;
@@ -34,10 +37,12 @@ use changes::Change;
 /// Runs the command.
 pub(crate) async fn run(a: &BenchArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    tokio::select! {
+    let done = tokio::select! {
         done = measure(&a.action, json) => done,
         code = signals.next() => Ok(code),
-    }
+    };
+    java::clean_up();
+    done
 }
 
 async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
@@ -48,7 +53,12 @@ async fn measure(action: &BenchAction, json: bool) -> Result<u8, Failure> {
         BenchAction::Table(a) => table::run(&table::targets(a), a, json).await,
         BenchAction::Overload(a) => table::run(&table::overload(a), a, json).await,
         BenchAction::Rtt(a) => calls::run(a, None, json).await,
-        BenchAction::Rsvp { calls, level } => calls::run(calls, Some(*level), json).await,
+        BenchAction::Rsvp { calls, level, order } => {
+            let mut calls = calls.clone();
+            calls.team.order = *order;
+            calls::run(&calls, Some(*level), json).await
+        }
+        BenchAction::Idle(a) => idle::run(a, json).await,
         BenchAction::Rpc(a) => rpc::run(a, json).await,
         BenchAction::Join(a) => changes::run(a, Change::Join, json).await,
         BenchAction::Crash(a) => changes::run(a, Change::Crash, json).await,
@@ -64,6 +74,8 @@ pub(crate) async fn process(a: &BenchMemberArgs) -> Result<u8, Failure> {
     let done = match (a.peer, a.transport) {
         (Peer::Member, _) => member::run(a).await,
         (Peer::Caller, _) => caller::run(a).await,
+        (Peer::Pumped, _) => caller::run_pumped(a).await,
+        (Peer::Echo, _) => echo::run(a).map_err(|e| e.to_string()),
         (Peer::Invoker, _) => invoker::run(a).await,
         (Peer::Watcher, _) => watcher::run(a).await,
         (Peer::Floor, Transport::Udp) => floor_udp::run(a).await,

@@ -37,6 +37,8 @@ pub(super) fn orders() -> mpsc::Receiver<Order> {
 #[derive(Clone, Debug)]
 pub(super) struct Shape {
     pub(super) peer: Peer,
+    /// What members of JGroups stand in for.
+    pub(super) role: Peer,
     pub(super) nodes: usize,
     pub(super) cluster: String,
     pub(super) transport: Transport,
@@ -69,6 +71,8 @@ impl Process {
         let peer = match shape.peer {
             Peer::Member => "member",
             Peer::Caller => "caller",
+            Peer::Pumped => "pumped",
+            Peer::Echo => "echo",
             Peer::Invoker => "invoker",
             Peer::Watcher => "watcher",
             Peer::Floor => "floor",

@@ -1,5 +1,6 @@
 //! From the figures of processes to a result.
 
+use super::beside::{self, Named};
 use super::load::{Figures, histogram};
 use crate::args::McastArgs;
 use serde_json::{Value, json};
@@ -227,9 +228,19 @@ impl Outcome {
             "cpu_us_per_delivery_members": self.median(|r| Some(r.cpu_members)),
             "latency_p50_us": self.median(|r| Some(r.latency_us[0])),
             "latency_p99_us": self.median(|r| Some(r.latency_us[1])),
+            "retransmitted": self.median(|r| Some(r.retransmitted as f64)),
+            "datagrams_dropped": self.median(|r| Some(r.dropped as f64)),
             "peak_mb": self.median(|r| Some(r.peak_mb)),
         });
         for (who, name) in [(Beside::Floor, "floor"), (Beside::Java, "java")] {
+            let (ours, theirs): (Vec<_>, Vec<_>) =
+                self.rounds.iter().filter_map(|r| Some((&r.ours, r.of(who)?))).unzip();
+            let figures: [Named<&Row>; 3] = [
+                ("msgs_per_s", |r| r.rate),
+                ("cpu_us_per_delivery_members", |r| r.cpu_members),
+                ("peak_mb", |r| r.peak_mb),
+            ];
+            beside::compare(&mut all, name, &ours, &theirs, &figures);
             all[format!("cpu_ratio_to_{name}")] = json!(self.ratio(who, |r| r.cpu));
             let members = self.ratio(who, |r| Some(r.cpu_members));
             all[format!("cpu_members_ratio_to_{name}")] = json!(members);

@@ -1,5 +1,7 @@
 //! The parent of `rpc`.
 
+use super::beside::{self, Named};
+use super::java;
 use super::load::{Figures, Mix, Order, Report};
 use super::machine;
 use super::result::{median, percentiles};
@@ -38,25 +40,35 @@ pub(super) async fn run(a: &RpcArgs, json: bool) -> Result<(), Failure> {
         let others = nodes - 1;
         return Err(Failure::usage(format!("--copies: there are only {others} other members")));
     }
+    let mut java = Team::start_other(&a.team, a.peer, Peer::Invoker).await?;
     let mut team = Team::start(&a.team, Peer::Invoker).await?;
-    let mut rows = Vec::new();
-    for number in 0..=a.rounds {
-        let for_how_long = if number == 0 { a.warm_up } else { a.time };
-        if for_how_long.is_zero() {
-            continue;
+    if !a.warm_up.is_zero() {
+        if let Some(java) = &mut java {
+            round(java, a, java::WARM_UP).await?;
         }
-        let row = round(&mut team, a, for_how_long).await?;
-        if number > 0 {
+        round(&mut team, a, a.warm_up).await?;
+    }
+    let (mut rows, mut of_java) = (Vec::new(), Vec::new());
+    for number in 1..=a.rounds {
+        for (who, team, rows) in
+            [("", Some(&mut team), &mut rows), (", java", java.as_mut(), &mut of_java)]
+        {
+            let Some(team) = team else { continue };
+            let row = round(team, a, a.time).await?;
             if !json {
-                output::line(&format!("round {number}: {}", row.text()));
+                output::line(&format!("round {number}{who}: {}", row.text()));
             }
             rows.push(row);
         }
     }
-    match json {
-        true => output::line(&result(a, &rows).to_string()),
-        false => output::line(&summary(&rows)),
-    }
+    let figures: [Named<Row>; 3] = [
+        ("calls_per_s", |r| r.rate),
+        ("write_p50_us", |r| r.writes_us[0]),
+        ("write_p99_us", |r| r.writes_us[1]),
+    ];
+    let mut result = result(a, &rows);
+    let text = summary(&rows) + &beside::compare(&mut result, "java", &rows, &of_java, &figures);
+    output::line(&if json { result.to_string() } else { text });
     Ok(())
 }
 

@@ -16,18 +16,23 @@ pub(super) struct Load {
     shown: Shown,
 }
 
-/// What a load tells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shown {
-    /// Messages per second, and processor time, beside bare sockets and JGroups.
-    Rates,
-    /// Percentiles of round trips.
-    Latency,
-    /// How long changes of the group take.
-    Changes,
-    /// Rates, and what was sent again or lost.
-    Trouble,
-}
+/// What a load tells: names in its result, and how each value is written in place of `#`.
+type Shown = &'static [(&'static str, &'static str)];
+
+const RATES: Shown =
+    &[("msgs_per_s", "#/s"), ("cpu_us_per_delivery_members", "# us"), ("peak_mb", "# MB")];
+const TROUBLE: Shown = &[
+    ("msgs_per_s", "#/s"),
+    ("retransmitted", "# sent again"),
+    ("datagrams_dropped", "# datagrams dropped"),
+];
+const LATENCY: Shown = &[("latency_p50_us", "p50 # us"), ("latency_p99_us", "p99 # us")];
+const CRASH: Shown = &[("last_ms", "# ms")];
+const JOIN: Shown = &[("last_ms", "# ms"), ("alone_ms", "alone # ms")];
+const CALLS: Shown = &[("calls_per_s", "#/s")];
+const WRITES: Shown = &[("write_p50_us", "p50 # us"), ("write_p99_us", "p99 # us")];
+const REST: Shown =
+    &[("formed_ms", "formed in # ms"), ("cpu_percent", "# % CPU"), ("peak_mb", "# MB")];
 
 fn load(name: impl Into<String>, target: &'static str, shown: Shown, args: &str) -> Load {
     let args = args.split_whitespace().map(str::to_owned).collect();
@@ -37,59 +42,47 @@ fn load(name: impl Into<String>, target: &'static str, shown: Shown, args: &str)
 /// The loads that have targets.
 pub(super) fn targets(a: &TableArgs) -> Vec<Load> {
     let java = if a.peer == Some(Other::Java) { " --peer java" } else { "" };
-    let (secs, rounds) = (a.time.as_millis(), a.rounds);
-    let mcast = |name: &str, target, transport: &str, more: &str| {
-        let args = format!(
-            "mcast --transport {transport} {more} --time {secs}ms --rounds {rounds} --floor{java}"
-        );
-        load(format!("{name}, {transport}"), target, Shown::Rates, &args)
-    };
+    let rounds = format!("--rounds {}", a.rounds);
+    let timed = format!("--time {}ms {rounds}", a.time.as_millis());
+    let (flood, calls) = (format!("{timed} --floor{java}"), format!("--count 5000 {rounds}"));
+    #[rustfmt::skip]
+    let on_both = [
+        ("4 members, all send 64 B", "<= 0.15 us, >= 3 M/s, >= 8 x JGroups", RATES, format!("mcast --size 64 {flood}")),
+        ("4 members, all send 1 KB", "<= 1.6 x floor CPU, >= 2.6 x JGroups", RATES, format!("mcast --size 1k {flood}")),
+        ("4 members, all send 10 KB", ">= 80 k/s (800 MB/s)", RATES, format!("mcast --size 10k {flood}")),
+        ("4 members, all send 60 KB", ">= 13.3 k/s (800 MB/s)", RATES, format!("mcast --size 60k {flood}")),
+        ("4 members, one sends 1 KB", ">= 2 x JGroups", RATES, format!("mcast --senders 1 {flood}")),
+        ("round trip 64 B", "p50 <= 2.5 x floor, p99 <= 120 us", LATENCY, format!("rtt --nodes 2 {calls} --floor{java}")),
+        ("round trip 64 B, pumped", "p50 <= 1.5 x floor, p99 <= 70 us", LATENCY, format!("rtt --nodes 2 --pumped {calls} --floor")),
+        ("synchronous multicast to 4", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp {calls} --floor{java}")),
+        ("synchronous multicast to 4, pumped", "p50 <= 80, p99 <= 250 us", LATENCY, format!("rsvp --pumped {calls} --floor")),
+        ("kill -9 to view", "<= 100 ms", CRASH, format!("crash {rounds}{java}")),
+        ("join of the 4th", "<= 20 ms, alone <= 300 ms", JOIN, format!("join {rounds}{java}")),
+    ];
+    #[rustfmt::skip]
+    let once = [
+        ("total order, all send 1 KB", ">= 400 k/s", RATES, format!("mcast --order total {timed}{java}")),
+        ("uniform order, all send 1 KB", "-", RATES, format!("mcast --order uniform {timed}")),
+        ("total order, synchronous multicast", "-", LATENCY, format!("rsvp --order total {calls}")),
+        ("uniform order, synchronous multicast", "-", LATENCY, format!("rsvp --order uniform {calls}")),
+        ("calls, the mix of UPerf", ">= 8 x JGroups", CALLS, format!("rpc --oob {timed}{java}")),
+        ("a call of three others", "p50 <= 80, p99 <= 250 us", WRITES,
+            format!("rpc --oob --clients 1 --callers 1 --reads 0 --copies 3 --size 64 {timed}{java}")),
+    ];
     let mut all = Vec::new();
-    for t in ["udp", "tcp"] {
-        all.push(mcast(
-            "4 members, all send 64 B",
-            "<= 0.15 us, >= 3 M/s, >= 8 x JGroups",
-            t,
-            "--size 64",
-        ));
-        all.push(mcast(
-            "4 members, all send 1 KB",
-            "<= 1.6 x floor CPU, >= 2.6 x JGroups",
-            t,
-            "--size 1k",
-        ));
-        all.push(mcast("4 members, all send 10 KB", ">= 800 MB/s", t, "--size 10k"));
-        all.push(mcast("4 members, all send 60 KB", ">= 800 MB/s", t, "--size 60k"));
-        all.push(mcast("4 members, one sends 1 KB", ">= 2 x JGroups", t, "--size 1k --senders 1"));
+    for (name, target, shown, args) in on_both {
+        all.extend(["udp", "tcp"].map(|t| {
+            load(format!("{name}, {t}"), target, shown, &format!("{args} --transport {t}"))
+        }));
     }
-    for t in ["udp", "tcp"] {
-        let calls = format!("--transport {t} --rounds {rounds} --count 5000");
-        let rtt = format!("rtt --nodes 2 {calls}");
+    all.extend(once.map(|(name, target, shown, args)| load(name, target, shown, &args)));
+    for n in [1, 32, 64, 128] {
+        let target = "a member: < 0.1 % CPU, <= 15 MB";
         all.push(load(
-            format!("round trip 64 B, {t}"),
-            "p50 <= 2.5 x bare, p99 <= 120 us",
-            Shown::Latency,
-            &rtt,
-        ));
-        let rsvp = format!("rsvp --nodes 4 {calls}");
-        all.push(load(
-            format!("synchronous multicast to 4, {t}"),
-            "p50 <= 80, p99 <= 250 us",
-            Shown::Latency,
-            &rsvp,
-        ));
-        let changes = format!("--nodes 4 --transport {t} --rounds {rounds}");
-        all.push(load(
-            format!("kill -9 to view, {t}"),
-            "<= 100 ms",
-            Shown::Changes,
-            &format!("crash {changes}"),
-        ));
-        all.push(load(
-            format!("join of the 4th, {t}"),
-            "<= 20 ms",
-            Shown::Changes,
-            &format!("join {changes}"),
+            format!("{n} at rest in one process"),
+            target,
+            REST,
+            &format!("idle --nodes {n}"),
         ));
     }
     all
@@ -102,7 +95,7 @@ pub(super) fn overload(a: &TableArgs) -> Vec<Load> {
     for t in ["udp", "tcp"] {
         let mut add = |name: &str, target, more: &str| {
             let args = format!("mcast --transport {t} --rounds {rounds} {more}");
-            all.push(load(format!("{name}, {t}"), target, Shown::Trouble, &args));
+            all.push(load(format!("{name}, {t}"), target, TROUBLE, &args));
         };
         let timed = |more: &str| format!("{more} --time {millis}ms");
         let flood = "--senders 1 --size 64 --count 600000 --warm-up 0";
@@ -128,7 +121,7 @@ pub(super) async fn run(loads: &[Load], a: &TableArgs, json: bool) -> Result<(),
     }
     if !json {
         output::line(
-            "| load | target | reached | bare sockets | JGroups | command: rgroups bench |",
+            "| load | target | reached | bare sockets (ours / theirs) | JGroups (ours / theirs) | command: rgroups bench |",
         );
         output::line("|---|---|---|---|---|---|");
     }
@@ -181,43 +174,24 @@ fn dash() -> String {
 
 /// What was reached, what bare sockets did, and what JGroups did.
 fn cells(shown: Shown, r: &Value) -> [String; 3] {
-    let median = |of: &str| r["median"][of].as_f64();
-    let number = |v: Option<f64>, digits: usize| v.map_or(dash(), |v| format!("{v:.digits$}"));
-    match shown {
-        Shown::Rates | Shown::Trouble => {
-            let size = r["size"].as_f64().unwrap_or(0.0);
-            let rate = |rate: Option<f64>| match rate {
-                Some(rate) => format!("{:.0} k/s, {:.0} MB/s", rate / 1e3, rate * size / 1e6),
-                None => dash(),
-            };
-            let cpu = number(median("cpu_us_per_delivery_members"), 3);
-            let mut reached = format!("{}, {cpu} us", rate(median("msgs_per_s")));
-            if shown == Shown::Trouble {
-                let sum = |of: &str| {
-                    let rounds = r["rounds"].as_array().into_iter().flatten();
-                    rounds.filter_map(|round| round[of].as_u64()).sum::<u64>()
-                };
-                let (again, dropped) = (sum("retransmitted"), sum("datagrams_dropped"));
-                reached += &format!(", {again} sent again, {dropped} datagrams dropped");
-            }
-            let beside = |who: &str| {
-                let cpu = r[format!("cpu_members_ratio_to_{who}")].as_f64();
-                match (cpu, r[format!("rate_ratio_to_{who}")].as_f64()) {
-                    (Some(cpu), Some(rate)) => format!("{cpu:.2} x CPU, {rate:.2} x rate"),
-                    _ => dash(),
-                }
-            };
-            [reached, beside("floor"), beside("java")]
-        }
-        Shown::Latency => {
-            let (p50, p99) =
-                (number(median("latency_p50_us"), 0), number(median("latency_p99_us"), 0));
-            [format!("p50 {p50} us, p99 {p99} us"), dash(), dash()]
-        }
-        Shown::Changes => {
-            let (first, last) = (number(median("first_ms"), 1), number(median("last_ms"), 1));
-            [format!("first {first} ms, last {last} ms"), dash(), dash()]
-        }
+    ["median", "floor", "java"].map(|who| {
+        let figures = shown.iter().filter_map(|(name, form)| {
+            let text = form.replace('#', &short(r[who][name].as_f64()?));
+            let ratio = r[format!("ratio_to_{who}")][name].as_f64();
+            Some(text + &ratio.map(|n| format!(" ({n:.2})")).unwrap_or_default())
+        });
+        figures.reduce(|a, b| format!("{a}, {b}")).unwrap_or_else(dash)
+    })
+}
+
+/// With about three digits.
+fn short(n: f64) -> String {
+    match n {
+        1e6.. => format!("{} M", short(n / 1e6)),
+        1e4.. => format!("{} k", short(n / 1e3)),
+        _ if n >= 100.0 || n.fract() == 0.0 => format!("{n:.0}"),
+        10.0.. => format!("{n:.1}"),
+        _ => format!("{n:.2}"),
     }
 }
 
@@ -228,13 +202,9 @@ mod tests {
     #[test]
     fn a_line_has_the_medians_and_the_ratios() {
         let r = json!({
-            "size": 1000, "median": {"msgs_per_s": 250_000.0, "cpu_us_per_delivery_members": 0.8},
-            "cpu_members_ratio_to_floor": 1.5, "rate_ratio_to_floor": 0.5,
-            "rounds": [{"retransmitted": 2, "datagrams_dropped": 1}, {"retransmitted": 3}],
+            "median": {"msgs_per_s": 250_000.0, "cpu_us_per_delivery_members": 0.8},
+            "floor": {"msgs_per_s": 1_250_000.0}, "ratio_to_floor": {"msgs_per_s": 0.2},
         });
-        let [reached, floor, java] = cells(Shown::Trouble, &r);
-        let expected = "250 k/s, 250 MB/s, 0.800 us, 5 sent again, 1 datagrams dropped";
-        assert_eq!((reached.as_str(), java.as_str()), (expected, "-"));
-        assert_eq!(floor, "1.50 x CPU, 0.50 x rate");
+        assert_eq!(cells(RATES, &r), ["250 k/s, 0.80 us", "1.25 M/s (0.20)", "-"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::load::{Order, Report};
 use super::process::{Process, Shape};
-use crate::args::{MulticastOrder, Peer, StackArgs, TeamArgs, Transport};
+use crate::args::{MulticastOrder, Other, Peer, StackArgs, TeamArgs, Transport};
 use crate::failure::Failure;
 use crate::{join, output};
 use rgroups::{Config, ConfigError};
@@ -38,6 +38,7 @@ pub(super) fn check(a: &TeamArgs) -> Result<(), Failure> {
 pub(super) fn in_order(config: Config, order: MulticastOrder) -> Result<Config, ConfigError> {
     match order {
         MulticastOrder::Total => config.with_total_order(),
+        MulticastOrder::Uniform => config.with_uniform_order(),
         MulticastOrder::Fifo => Ok(config),
     }
 }
@@ -47,8 +48,8 @@ impl Team {
     pub(super) fn new(a: &TeamArgs, peer: Peer) -> Result<Team, Failure> {
         let (sender, reports) = mpsc::channel(1024);
         let what = match peer {
-            Peer::Member | Peer::Caller | Peer::Invoker | Peer::Watcher => "member",
-            Peer::Floor => "bare process",
+            Peer::Member | Peer::Caller | Peer::Pumped | Peer::Invoker | Peer::Watcher => "member",
+            Peer::Floor | Peer::Echo => "bare process",
             Peer::Java => "Java member",
         };
         let shape = shape(a, peer)?;
@@ -57,10 +58,30 @@ impl Team {
 
     /// All, and they have found each other.
     pub(super) async fn start(a: &TeamArgs, peer: Peer) -> Result<Team, Failure> {
-        let mut team = Team::new(a, peer)?;
+        Team::gather(Team::new(a, peer)?).await
+    }
+
+    /// No member of JGroups yet; they will do what `role` does.
+    pub(super) fn of_java(a: &TeamArgs, role: Peer) -> Result<Team, Failure> {
+        let mut team = Team::new(a, Peer::Java)?;
+        team.shape.role = role;
+        Ok(team)
+    }
+
+    /// As [`Team::start`], of the other toolkit if one is asked for.
+    pub(super) async fn start_other(
+        a: &TeamArgs,
+        other: Option<Other>,
+        role: Peer,
+    ) -> Result<Option<Team>, Failure> {
+        let Some(Other::Java) = other else { return Ok(None) };
+        Team::gather(Team::of_java(a, role)?).await.map(Some)
+    }
+
+    async fn gather(mut team: Team) -> Result<Team, Failure> {
         let mut ready = BTreeMap::new();
         let end = Instant::now() + READY_WITHIN;
-        for _ in 0..a.nodes {
+        for _ in 0..team.shape.nodes {
             team.add()?;
         }
         while ready.len() < team.processes.len() {
@@ -124,7 +145,7 @@ impl Team {
 }
 
 fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
-    let tcp = a.transport == Transport::Tcp && peer != Peer::Floor;
+    let tcp = a.transport == Transport::Tcp && !matches!(peer, Peer::Floor | Peer::Echo);
     let hosts = if tcp { free_ports(usize::from(a.nodes))? } else { Vec::new() };
     let mut define = Vec::new();
     match (a.transport, hosts.first()) {
@@ -145,6 +166,7 @@ fn shape(a: &TeamArgs, peer: Peer) -> Result<Shape, Failure> {
     let stack = StackArgs { config: a.stack.config.clone(), define };
     Ok(Shape {
         peer,
+        role: peer,
         nodes: usize::from(a.nodes),
         cluster: format!("bench-{}", std::process::id()),
         transport: a.transport,

@@ -143,6 +143,15 @@ pub(crate) fn buffers(settings: &Settings, t: Transport, ip: IpAddr) -> Vec<Find
             continue;
         };
         let Some(got) = granted(ip, kind, want, *receive) else { continue };
+        let credits = settings.value::<usize>("MFC", "max_credits").filter(|n| *n > 0);
+        if let ("mcast_recv_buf_size", Some(credits)) = (*attribute, credits) {
+            let text = format!(
+                "the socket for multicasts holds {:.1} times MFC.max_credits; more senders than that at full \
+                 speed may overrun it (counter datagrams_overflowed)",
+                got as f64 / credits as f64
+            );
+            found.push(Finding::new(Kind::Ok, "credits", text));
+        }
         if got >= want {
             fine.push(format!("{attribute} {want}"));
             continue;

@@ -44,7 +44,7 @@ pub(crate) struct Class {
 }
 
 /// All classes.
-pub(crate) const CLASSES: [Class; 9] = [
+pub(crate) const CLASSES: [Class; 11] = [
     Class {
         name: "Membership",
         ids: &[
@@ -92,6 +92,12 @@ pub(crate) const CLASSES: [Class; 9] = [
         ids: &["P02", "P03", "P04", "P05", "P06"],
         behaviours: crate::rpc::CALLS,
     },
+    Class {
+        name: "Locks and counters",
+        ids: &["L02", "L03", "L04"],
+        behaviours: crate::shared::LOCKS,
+    },
+    Class { name: "Ordering", ids: &["O01", "O02"], behaviours: crate::shared::ORDERING },
 ];
 
 const MEMBERSHIP: &[Behaviour] = &[

@@ -11,6 +11,7 @@ mod merging;
 mod network;
 mod reliability;
 mod rpc;
+mod shared;
 mod sources;
 
 use catalogue::{Behaviour, Class, Shown};

@@ -1,6 +1,6 @@
 //! Calls of methods.
 
-use crate::catalogue::Shown::{By, InPart};
+use crate::catalogue::Shown::By;
 use crate::catalogue::{Behaviour, row};
 
 pub(crate) const CALLS: &[Behaviour] = &[
@@ -23,6 +23,7 @@ pub(crate) const CALLS: &[Behaviour] = &[
             "the_first_value_ends_a_call_that_wants_one_and_a_failure_does_not",
             "a_majority_is_more_than_half_of_the_targets",
             "a_call_with_nobody_to_wait_for_is_over_at_once",
+            "only_values_that_the_filter_accepts_end_a_call_and_one_that_rejects_all_does_not_hang",
             "a_member_can_call_itself",
         ]),
     ),
@@ -38,11 +39,11 @@ pub(crate) const CALLS: &[Behaviour] = &[
     ),
     row(
         "P05",
-        "calls of one member to another run at the same time",
-        InPart(
-            &["calls_of_one_member_run_at_the_same_time"],
-            "calls that are carried out one after the other, in order",
-        ),
+        "calls of one member to another run at the same time, or in order where that is asked for",
+        By(&[
+            "calls_of_one_member_run_at_the_same_time",
+            "in_order_the_calls_of_a_member_wait_for_each_other_unless_they_are_out_of_band",
+        ]),
     ),
     row(
         "P06",

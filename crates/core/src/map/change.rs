@@ -97,6 +97,14 @@ const REPLACE_IF_EQUALS: i16 = 7;
 const CLEAR: i16 = 8;
 
 impl Change {
+    /// A call that every map carries out and that changes none: a value is replaced by itself.
+    pub(super) fn probe() -> MethodCall {
+        MethodCall {
+            method: Method::Numbered(REPLACE_IF_EQUALS),
+            args: vec![Value::Str("rgroups: probe".into()); 3],
+        }
+    }
+
     /// The numbers of the methods that carry changes.
     #[must_use]
     pub fn methods() -> core::ops::RangeInclusive<i16> {

@@ -6,17 +6,24 @@
 //! come in one order here and in another there. A joiner begins with the state of another member, and
 //! carries out what that does not contain.
 //!
-//! After a merge the copies of two parts differ. [`surviving_part`] says, at all members alike, whose copy
-//! goes on; the members of the other parts fetch it, and [`Replica::install`] says what they lose.
+//! After a merge the copies of two parts differ, and they may after any view that was not synchronous. So
+//! members compare them in every view ([`comparison`]); a [`Keeper`] does that for one copy, and fetches the
+//! one that goes on. A [`Commit`] sees a change through until it is certain to last (decision 043).
 //!
 //! Keys are told apart by their encoding: an int 1 and a long 1 are two keys, as in Java.
 
 mod change;
+mod commit;
+mod comparison;
+mod keeper;
 mod merging;
 mod replica;
 #[cfg(test)]
 mod tests;
 
 pub use change::{Change, Unusable};
+pub use commit::{Commit, Next, Undone};
+pub(crate) use comparison::is_comparison;
+pub use keeper::{Duty, Keeper, Standing};
 pub use merging::{Part, surviving_part};
 pub use replica::{Carried, Difference, Lost, Replica, Unsuitable};

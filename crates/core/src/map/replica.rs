@@ -7,6 +7,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
+use xxhash_rust::xxh64::xxh64;
 
 /// The map as one member has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub struct Replica {
 struct Entry {
     key: Value,
     value: Value,
+    /// Of both.
+    hash: u64,
 }
 
 /// What came of a change.
@@ -101,6 +104,12 @@ impl Replica {
         self.entries.values().map(|e| (&e.key, &e.value))
     }
 
+    /// Equal for equal copies, and for others once in 2^64 times.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        self.entries.values().fold(0, |sum, e| sum.wrapping_add(e.hash))
+    }
+
     /// Carries a change out.
     pub fn carry_out(&mut self, change: Change) -> Carried {
         let mut differences = Vec::new();
@@ -156,7 +165,8 @@ impl Replica {
         let place = encoding(&key);
         let before = match &now {
             Some(value) => {
-                self.entries.insert(place, Entry { key: key.clone(), value: value.clone() })
+                let hash = hash(&place, value);
+                self.entries.insert(place, Entry { key: key.clone(), value: value.clone(), hash })
             }
             None => self.entries.remove(&place),
         };
@@ -212,6 +222,11 @@ fn encoding(key: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     key.encode_stream(&mut out);
     out
+}
+
+/// Members compare sums of these, so it is part of the wire format (docs/wire-extensions.md).
+fn hash(encoded_key: &[u8], value: &Value) -> u64 {
+    xxh64(&encoding(value), xxh64(encoded_key, 0))
 }
 
 fn or_null(value: Option<Value>) -> Value {

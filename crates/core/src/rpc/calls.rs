@@ -6,7 +6,9 @@
 //! comes later is dropped and counted.
 
 use super::forms::{self, Form};
-use super::{Ask, Call, CallAnswer, CallOutcome, MAX_CALLS, Row, Status, Unreachable, Wait};
+use super::{
+    Ask, Call, CallAnswer, CallOutcome, Filter, MAX_CALLS, Row, Status, Unreachable, Wait,
+};
 #[cfg(feature = "mutants")]
 use crate::mutants::Mutant;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
@@ -44,6 +46,7 @@ struct Pending {
     token: SendToken,
     op: OpId,
     wait: Wait,
+    filter: Option<Filter>,
     form: Form,
     targets: Vec<Target>,
     /// Requests that flow control has neither admitted nor refused.
@@ -95,7 +98,8 @@ impl Calls {
         let open: Vec<Uuid> = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
         let named = targets.len();
         let Call { op, wait, .. } = call;
-        let pending = Pending { token, op, wait, form, targets, unadmitted: 0 };
+        let pending =
+            Pending { token, op, wait, filter: call.filter.clone(), form, targets, unadmitted: 0 };
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
         let requests = self.requests(id, &call, form, &open, named, cx);
@@ -238,6 +242,11 @@ impl Calls {
         }
         self.counters.answers += 1;
         target.state = State::Decided(match answer {
+            CallAnswer::Done(reply)
+                if pending.filter.as_ref().is_some_and(|f| !f.0(from, &reply)) =>
+            {
+                Status::Rejected
+            }
             CallAnswer::Done(reply) => Status::Answered(reply),
             CallAnswer::Failed(failure) => Status::Failed(failure),
             CallAnswer::NoSuchMethod => Status::NoSuchMethod,

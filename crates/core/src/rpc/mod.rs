@@ -19,6 +19,7 @@ mod tests;
 use crate::wire::{Flags, MethodCall, Value};
 use crate::{OpId, Time, Uuid};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -48,7 +49,29 @@ pub struct Call {
     pub timeout: Duration,
     /// Flags of the request, and of the answers.
     pub flags: Flags,
+    /// Which values count; `None`: all.
+    pub filter: Option<Filter>,
 }
+
+/// Says whether the value of a member counts (`RspFilter.isAcceptable`). Equal to its clones only.
+#[derive(Clone)]
+pub struct Filter(pub Arc<Accepts>);
+
+type Accepts = dyn Fn(Uuid, &Reply) -> bool + Send + Sync;
+
+impl core::fmt::Debug for Filter {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("Filter")
+    }
+}
+
+impl PartialEq for Filter {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Filter {}
 
 /// What is called, and with what.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +123,8 @@ pub struct Row {
 pub enum Status {
     /// It answered.
     Answered(Reply),
+    /// It answered with a value that the filter of the call does not accept.
+    Rejected,
     /// It said that the call failed there.
     Failed(Failure),
     /// It has no such method.
@@ -181,4 +206,6 @@ pub struct Requested {
     pub until: Option<Time>,
     /// Somebody waits for the answer.
     pub awaited: bool,
+    /// It came out of band: it has no place among the other requests of its caller.
+    pub oob: bool,
 }

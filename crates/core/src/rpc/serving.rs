@@ -86,7 +86,7 @@ impl Serving {
             self.counters.unreadable += 1;
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
-        if m.hints.contains(Hints::IN_STATE) {
+        if m.hints.contains(Hints::IN_STATE) && !crate::map::is_comparison(&ask) {
             return caller.answer(CallAnswer::Failed(Failure::InState), cx);
         }
         let bytes = m.length() as u64;
@@ -106,7 +106,15 @@ impl Serving {
 
     fn tell(&self, ask: Ask, caller: Caller, until: Option<Time>, cx: &mut Cx<'_>) {
         let (request, from, awaited) = (self.last, caller.member, caller.id != 0);
-        cx.tell(AppEvent::Requested(Box::new(Requested { request, from, ask, until, awaited })));
+        let oob = caller.flags.contains(Flags::OOB);
+        cx.tell(AppEvent::Requested(Box::new(Requested {
+            request,
+            from,
+            ask,
+            until,
+            awaited,
+            oob,
+        })));
     }
 
     /// The application has answered. Nobody waits any more for what is answered after the deadline.

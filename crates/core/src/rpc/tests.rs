@@ -53,7 +53,7 @@ impl Default for Asked {
 fn call(c: &mut Cluster, i: usize, asked: Asked) -> OpId {
     let op = c.next_op();
     let Asked { to, ask, wait, timeout } = asked;
-    let call = Call { op, to, ask, wait, timeout, flags: Flags::empty() };
+    let call = Call { op, to, ask, wait, timeout, flags: Flags::empty(), filter: None };
     c.command(i, Command::Call(Box::new(call)));
     c.step();
     op
@@ -463,7 +463,7 @@ fn what_members_of_jgroups_do_not_understand_is_not_multicast_among_them() {
         let mut c = cluster_of(vec![tagged(1), tagged(2), third]);
         let op = c.next_op();
         let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { op, to: None, ask, wait, timeout, flags: Flags::empty() };
+        let call = Call { op, to: None, ask, wait, timeout, flags: Flags::empty(), filter: None };
         c.command(0, Command::Call(Box::new(call)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
@@ -484,7 +484,8 @@ fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
         let mut c = cluster(3);
         let op = c.next_op();
         let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { op, to: to.clone(), ask, wait, timeout, flags: Flags::empty() };
+        let call =
+            Call { op, to: to.clone(), ask, wait, timeout, flags: Flags::empty(), filter: None };
         c.command(0, Command::Call(Box::new(call)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());

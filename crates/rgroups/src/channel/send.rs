@@ -74,7 +74,15 @@ impl Channel {
     /// # Cancel safety
     /// All or nothing: if the future is dropped before it resolves, either nothing is sent, or, if
     /// the message was admitted in that very moment, it is sent whole. Never half, never twice.
-    pub async fn send(&self, message: Message) -> Result<(), SendError> {
+    pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
+        let shared = self.shared();
+        if let Some(payload) = message.bare_mut()
+            && payload.len() <= shared.admits_up_to
+            && !shared.is_outside()
+            && shared.inbox.attempt_bare(payload)
+        {
+            return Ok(());
+        }
         let inbox = &self.shared().inbox;
         let (line, cost) = line_of(&message);
         if let Some(stranger) = self.stranger(line, &message) {

@@ -211,6 +211,12 @@ impl Config {
         Ok(self)
     }
 
+    /// As [`Config::with_total_order`], and this member delivers a multicast only when every member has it
+    /// (`SEQUENCER.uniform`, docs/total-order.md). Costs two more message delays. The others need SEQUENCER only.
+    pub fn with_uniform_order(self) -> Result<Self, ConfigError> {
+        self.with_total_order()?.set("SEQUENCER", "uniform", "true")
+    }
+
     /// With this protocol for states, in the place of the one there is: `STATE` (in parts, for states
     /// of any size), `STATE_SOCK` (over a connection of its own) or `STATE_TRANSFER` (in one
     /// message; what the presets have). All members of a cluster need the same one.

@@ -190,6 +190,7 @@ impl Snapshot<'_> {
             ("num_msgs_sent", s.msgs_sent),
             ("num_msgs_received", s.msgs_received),
             ("datagrams_dropped", s.datagrams_dropped),
+            ("datagrams_overflowed", s.datagrams_overflowed),
             ("socket_errors", s.socket_errors),
         ];
         let mut all = vec![

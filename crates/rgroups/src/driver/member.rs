@@ -20,6 +20,7 @@ use crate::shared::{Blocked, Ended, Shared};
 use crate::state::StateResponder;
 use crate::stats::Stats;
 use crate::{Address, View};
+use rgroups_core::map::Keeper;
 use rgroups_core::node::{Node, RawEvent, RawOp};
 use rgroups_core::{
     Answer, AppEvent, Command, Consumed, Delivery, OpId, Pool, PrimaryClaim, Query, Row,
@@ -233,9 +234,7 @@ impl Member {
             AppEvent::Rejoining { reason } => {
                 let (cluster, member) = (self.shared.cluster.as_str(), self.name());
                 tracing::warn!(cluster, member, "excluded from the group, joining anew: {reason}");
-                if let Some(map) = self.shared.map() {
-                    map.excluded();
-                }
+                self.tell_map(Keeper::excluded);
                 self.items.push(Item::Rejoining { reason: reason.to_string() });
             }
             AppEvent::TailUnknown { of } => {
@@ -247,12 +246,14 @@ impl Member {
                 report::not_synchronous(&self.shared, view);
                 self.items.push(Item::NotSynchronous { view: view.into() });
             }
+            AppEvent::NotUniform => self.items.push(Item::NotUniform),
             AppEvent::Suspected(s) => {
                 report::suspected(&self.shared, &s);
                 let (member, by) = (Address(s.member), Address(s.by));
                 self.items.push(Item::Suspected { member, by, reason: s.why.to_string() });
             }
             AppEvent::Primary { view, primacy } => {
+                self.tell_map(|keeper| keeper.primacy(view, primacy));
                 report::primacy(&self.shared, view, primacy);
                 self.items.push(Item::Primary { view: view.into(), primacy: primacy.into() });
             }
@@ -268,6 +269,9 @@ impl Member {
                     None => self.items.push(Item::StateRequested(responder)),
                 }
             }
+            AppEvent::Requested(request) if self.shared.map().is_some() => {
+                self.tell_map(|keeper| keeper.requested(*request));
+            }
             AppEvent::Requested(request) => match self.shared.service() {
                 Some(service) => service.accept(&self.shared, *request),
                 None => no_handlers(&self.shared, request.request),
@@ -282,12 +286,18 @@ impl Member {
                 if let (Some(Item::State { bytes: Some(state), .. }), Some(map)) =
                     (&item, self.shared.map())
                 {
-                    map.take(state);
+                    map.take(&self.shared, state);
                 }
                 self.items.extend(item);
             }
             // An event that this crate does not know changes nothing here.
             _ => {}
+        }
+    }
+
+    fn tell_map(&self, input: impl FnOnce(&mut Keeper)) {
+        if let Some(map) = self.shared.map() {
+            map.tell(&self.shared, input);
         }
     }
 
@@ -312,9 +322,7 @@ impl Member {
         let (cluster, member) = (self.shared.cluster.as_str(), self.name());
         tracing::info!(cluster, member, "view {}", self.shared.describe(&view));
         self.budget.check(&self.shared, &self.node);
-        if let Some(map) = self.shared.map() {
-            map.installed(v);
-        }
+        self.tell_map(|keeper| keeper.installed(v));
         let members: BTreeSet<Uuid> = v.members.iter().copied().collect();
         self.shared.inbox.retain_lines(&members);
         self.max.clear();
@@ -476,6 +484,7 @@ impl Member {
         self.stats.datagrams_sent = net.datagrams_sent;
         self.stats.datagrams_received = net.datagrams_received;
         self.stats.datagrams_dropped = net.datagrams_dropped;
+        self.stats.datagrams_overflowed = net.datagrams_overflowed;
         self.stats.socket_errors = net.errors;
         *self.shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = self.stats;
     }

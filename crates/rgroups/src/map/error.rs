@@ -44,10 +44,16 @@ pub enum MapError {
         /// Who, and why not.
         missing: Vec<(Address, RpcError)>,
     },
-    /// After a merge this member is fetching the map of the others: what depends on the present value
-    /// cannot be decided. Nothing was done.
-    #[error("the map is being fetched after a merge; nothing was done")]
-    Merging,
+    /// After a change of the view the copies were not compared, or fetched, in time. Nothing was done.
+    #[error("the copies of the map are not in step (waiting for {}); nothing was done", .waiting_for.join(", "))]
+    NotInStep {
+        /// The names of those who have not said what they have, or not given it.
+        waiting_for: Vec<String>,
+    },
+    /// The view changed while the change was on its way, and this member was cut off or had to give up its
+    /// copy. The change is in the map that goes on, once, or not at all.
+    #[error("the view changed meanwhile: it is not known whether the change lasts")]
+    Uncertain,
 }
 
 fn listed(missing: &[(Address, RpcError)]) -> String {
@@ -63,7 +69,8 @@ impl Diagnose for MapError {
             MapError::State { .. } => "RG1002",
             MapError::Unusable { .. } | MapError::Type { .. } => "RG1003",
             MapError::NotEverywhere { .. } => "RG1004",
-            MapError::Merging => "RG1005",
+            MapError::NotInStep { .. } => "RG1005",
+            MapError::Uncertain => "RG1007",
         }
     }
 

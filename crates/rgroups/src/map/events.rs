@@ -26,7 +26,7 @@ pub enum MapEvent<K, V> {
         /// Its value before.
         before: V,
     },
-    /// Parts of the group came together, and the copy of one of them goes on.
+    /// Parts of the group came together, or this copy was found to differ after a view, and one copy goes on.
     Merged {
         /// Whose.
         survivors: Vec<Address>,

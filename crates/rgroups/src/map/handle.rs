@@ -4,13 +4,14 @@ use super::copy::MapCopy;
 use super::{Changes, Item, MapError};
 use crate::channel::ChannelBuilder;
 use crate::error::CloseError;
-use crate::rpc::{CallOptions, Dispatcher, RpcError, Targets};
+use crate::rpc::{CallOptions, Dispatcher, Responses, Targets};
 use crate::{Channel, ObjectValue};
-use rgroups_core::map::Change;
+use rgroups_core::map::{Change, Commit, Next, Undone};
+use rgroups_core::rpc::{Ask, Row};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a change may take where nothing else is said.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,34 +78,28 @@ impl<K: Item, V: Item> MapBuilder<K, V> {
         if ordered && channel.config().plan().find("SEQUENCER").is_none() {
             return Err(MapError::NoTotalOrder);
         }
+        let plan = channel.config().plan().clone();
         let mut made = None;
         let (channel, _events, state) = channel
             .connect_prepared(cluster, timeout, |channel| {
-                let copy = MapCopy::start(channel.shared(), timeout)?;
+                let copy = MapCopy::start(channel.shared(), &plan, timeout)?;
                 channel.shared().keep(Arc::clone(&copy));
-                made = Some((handlers(channel, &copy), copy));
+                made = Some((Dispatcher::builder(channel).build(), copy));
                 Ok(())
             })
             .await?;
-        state.whole().await.map_err(crate::ConnectError::from)?;
+        let state = state.whole().await.map_err(crate::ConnectError::from)?;
         let Some((rpc, copy)) = made else { return Err(crate::ConnectError::Closed.into()) };
         if let Some(why) = copy.unusable() {
             return Err(MapError::State { why });
         }
-        drop(channel);
+        if state.is_none() {
+            copy.tell(channel.shared(), |keeper| {
+                keeper.not_fetched("there is nobody else".to_owned())
+            });
+        }
         Ok(Map { inner: Arc::new(Inner { rpc, copy, timeout }), types: PhantomData })
     }
-}
-
-/// One handler per method, on the channel's thread: one change after the other, as they come.
-fn handlers(channel: &Channel, copy: &Arc<MapCopy>) -> Dispatcher {
-    let builder = Dispatcher::builder(channel).on_channel_thread();
-    let with = |builder: crate::rpc::DispatcherBuilder, method: i16| {
-        let copy = Arc::clone(copy);
-        builder
-            .handle_values(method, move |_, args| std::future::ready(copy.carry_out(method, args)))
-    };
-    Change::methods().fold(builder, with).build()
 }
 
 impl<K: Item, V: Item> Map<K, V> {
@@ -168,7 +163,7 @@ impl<K: Item, V: Item> Map<K, V> {
     /// Gives a key a value if it has none. Returns the one that it had: `None` means done.
     pub async fn put_if_absent(&self, key: K, value: V) -> Result<Option<V>, MapError> {
         let (key, value) = (value_of("put", &key)?, value_of("put", &value)?);
-        previous(self.decide(Change::PutIfAbsent { key, value }).await?)
+        previous(self.change(Change::PutIfAbsent { key, value }).await?)
     }
 
     /// Gives all these keys their values, in one step.
@@ -187,20 +182,20 @@ impl<K: Item, V: Item> Map<K, V> {
     /// Removes a key if it has this value. Returns whether it had.
     pub async fn remove_if(&self, key: K, value: V) -> Result<bool, MapError> {
         let (key, value) = (value_of("remove", &key)?, value_of("remove", &value)?);
-        Ok(is_done(&self.decide(Change::RemoveIfEquals { key, value }).await?))
+        Ok(is_done(&self.change(Change::RemoveIfEquals { key, value }).await?))
     }
 
     /// Gives a key a value if it has one. Returns the one from before: `None` means not done.
     pub async fn replace(&self, key: K, value: V) -> Result<Option<V>, MapError> {
         let (key, value) = (value_of("replace", &key)?, value_of("replace", &value)?);
-        previous(self.decide(Change::Replace { key, value }).await?)
+        previous(self.change(Change::Replace { key, value }).await?)
     }
 
     /// Gives a key another value if it has this one. Returns whether it had.
     pub async fn replace_if(&self, key: K, expected: V, value: V) -> Result<bool, MapError> {
         let key = value_of("replace", &key)?;
         let (expected, value) = (value_of("replace", &expected)?, value_of("replace", &value)?);
-        Ok(is_done(&self.decide(Change::ReplaceIfEquals { key, expected, value }).await?))
+        Ok(is_done(&self.change(Change::ReplaceIfEquals { key, expected, value }).await?))
     }
 
     /// Removes all keys.
@@ -213,38 +208,50 @@ impl<K: Item, V: Item> Map<K, V> {
         self.channel().clone().close().await
     }
 
-    /// A change whose answer depends on what is there.
-    async fn decide(&self, change: Change) -> Result<ObjectValue, MapError> {
-        if self.inner.copy.is_fetching() {
-            return Err(MapError::Merging);
-        }
-        self.change(change).await
-    }
-
     /// Has everybody carry a change out. The answer is this member's, which in total order is everybody's.
     async fn change(&self, change: Change) -> Result<ObjectValue, MapError> {
         let what = change.name();
         let unusable =
             |why: rgroups_core::map::Unusable| MapError::Unusable { what, why: why.to_string() };
-        let call = change.to_call().map_err(unusable)?;
-        let options = CallOptions { timeout: self.inner.timeout, ..CallOptions::default() };
-        let answers = self.inner.rpc.call_wire(Targets::All, call, options).await?;
-        let local = self.channel().address();
-        let mut own = None;
-        let mut missing = Vec::new();
-        for (member, answer) in answers {
-            match answer {
-                answer if member == local => own = Some(answer),
-                // Whoever has left has no copy any more; whoever has just come has it all.
-                Ok(_) | Err(RpcError::Left(_) | RpcError::InState(_)) => {}
-                Err(why) => missing.push((member, why)),
+        let Inner { rpc, copy, timeout } = &*self.inner;
+        let local = self.channel().address().0;
+        let mut commit = Commit::new(local, &change, copy.standing()).map_err(unusable)?;
+        let began = Instant::now();
+        loop {
+            let timeout = timeout.saturating_sub(began.elapsed());
+            let options = CallOptions { timeout, ..CallOptions::default() };
+            let rows = match rpc.rows(Targets::All, Ask::Values(commit.call()), options).await {
+                Err(_) if commit.was_carried_out() => return Err(MapError::Uncertain),
+                rows => rows?,
+            };
+            if let Next::End(end) = commit.ended(&rows, copy.standing()) {
+                return end.map(ObjectValue::from_value).map_err(|why| self.error(why, what, rows));
             }
         }
-        match own {
-            Some(Ok(_)) if !missing.is_empty() => Err(MapError::NotEverywhere { missing }),
-            Some(Ok(reply)) => Ok(reply),
-            Some(Err(why)) => Err(why.into()),
-            None => Err(RpcError::NotMember(local).into()),
+    }
+
+    /// What it means that the change `what` has ended so, with these rows of its last call.
+    fn error(&self, why: Undone, what: &str, last: Vec<Row>) -> MapError {
+        let errors = |rows| {
+            let rows = Responses::new(rows, what, |_| Ok(())).into_iter();
+            rows.filter_map(|(member, row)| Some((member, row.err()?)))
+        };
+        match why {
+            Undone::NotInStep => {
+                let mut members = self.inner.copy.waits_for();
+                if members.is_empty() {
+                    members.extend(errors(last).map(|(member, _)| member));
+                }
+                let name = |m| self.channel().shared().label(m).to_string();
+                MapError::NotInStep { waiting_for: members.into_iter().map(name).collect() }
+            }
+            Undone::NotHere(row) => {
+                errors(vec![row]).next().map_or(MapError::Uncertain, |(_, e)| e.into())
+            }
+            Undone::NotEverywhere(rows) => {
+                MapError::NotEverywhere { missing: errors(rows).collect() }
+            }
+            Undone::Uncertain => MapError::Uncertain,
         }
     }
 }

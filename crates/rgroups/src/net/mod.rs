@@ -41,6 +41,8 @@ pub(crate) struct NetCounters {
     pub(crate) bytes_received: u64,
     /// Datagrams that the kernel refused or that found no room in the queue.
     pub(crate) datagrams_dropped: u64,
+    /// Datagrams that arrived and found no room in a socket of this member (Linux).
+    pub(crate) datagrams_overflowed: u64,
     /// System calls that failed in a way that the loop survived.
     pub(crate) errors: u64,
 }

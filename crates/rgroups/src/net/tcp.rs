@@ -213,6 +213,12 @@ impl Streams {
                 conn.phase = Phase::Open;
                 self.tell(RawEvent::Connected { conn: id });
             }
+            // It was accepted and reset before we looked, as by a process that is dying: worth another try.
+            Some(Err(e)) if e.kind() == ErrorKind::ConnectionReset => {
+                self.remove(id);
+                self.tell(RawEvent::Connected { conn: id });
+                self.tell(RawEvent::Closed { conn: id, reset: true });
+            }
             Some(Err(e)) => {
                 let refused = e.kind() == ErrorKind::ConnectionRefused;
                 self.remove(id);

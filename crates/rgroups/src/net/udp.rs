@@ -7,7 +7,7 @@
 
 use super::bind::Place;
 use super::faults::Faults;
-use super::mmsg::{self, BATCH, Slots};
+use super::mmsg::{self, BATCH, Received, Slots};
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST};
 use bytes::Bytes;
 use mio::net::UdpSocket;
@@ -73,6 +73,10 @@ enum Output {
 struct Half {
     socket: UdpSocket,
     readable: bool,
+    /// Several datagrams may leave as one.
+    joins: bool,
+    /// What the kernel last said it has had no room for.
+    overflowed: u32,
 }
 
 impl Udp {
@@ -91,7 +95,7 @@ impl Udp {
             registry
                 .register(&mut socket, token, Interest::READABLE)
                 .map_err(|e| BindFailure::new("poll", e))?;
-            Ok(Half { socket, readable: true })
+            Ok(Half { joins: mmsg::offload(&socket), socket, readable: true, overflowed: 0 })
         };
         let unicast = register(socket, UDP_UNICAST)?;
         let multicast = multicast.map(|s| register(s, UDP_MULTICAST)).transpose()?;
@@ -158,7 +162,7 @@ impl Udp {
         let mut done = 0;
         let mut retried = false;
         while done < self.queue.len() && self.output != Output::Congested {
-            match mmsg::send(&self.unicast.socket, &self.queue[done..]) {
+            match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.joins) {
                 Ok(n) => {
                     let sent: usize = self.queue[done..done + n].iter().map(|(_, b)| b.len()).sum();
                     counters.datagrams_sent += n as u64;
@@ -173,6 +177,11 @@ impl Udp {
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 // The error of an earlier datagram is reported once, in place of this send.
                 Err(e) if e.kind() == ErrorKind::ConnectionRefused && !retried => retried = true,
+                // The device cannot, or its packets are smaller than that.
+                Err(e) if self.unicast.joins && mmsg::joinable(&self.queue[done..]) > 1 => {
+                    tracing::debug!(error = %e, "datagrams leave one by one from now on");
+                    self.unicast.joins = false;
+                }
                 Err(e) => {
                     tracing::debug!(error = %e, to = %self.queue[done].0, "datagram not sent");
                     counters.errors += 1;
@@ -223,8 +232,13 @@ impl Half {
                 }
             });
             match received {
-                // Fewer than asked for: the kernel has no more, and tells us when it has.
-                Ok(n) => self.readable = n == BATCH / 4,
+                Ok(Received { slots, overflowed }) => {
+                    // Fewer than asked for: the kernel has no more, and tells us when it has.
+                    self.readable = slots == BATCH / 4;
+                    let now = overflowed.unwrap_or(self.overflowed);
+                    counters.datagrams_overflowed += u64::from(now.wrapping_sub(self.overflowed));
+                    self.overflowed = now;
+                }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => {

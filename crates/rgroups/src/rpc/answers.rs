@@ -18,6 +18,8 @@ pub struct CallOptions {
     /// Who is not called by [`Dispatcher::call_all`](super::Dispatcher::call_all), such as this
     /// member itself. Default: nobody.
     pub exclude: Vec<Address>,
+    /// Which values count. Default: all.
+    pub filter: Option<super::Filter>,
 }
 
 impl Default for CallOptions {
@@ -27,6 +29,7 @@ impl Default for CallOptions {
             timeout: Duration::from_secs(10),
             flags: Flags::empty(),
             exclude: Vec::new(),
+            filter: None,
         }
     }
 }
@@ -108,6 +111,9 @@ pub enum RpcError {
     /// ([`CallOptions::wait`]).
     #[error("the answer of {0} was not awaited")]
     NotAwaited(Address),
+    /// The member answered with a value that [`CallOptions::filter`] does not accept.
+    #[error("the filter of the call does not accept the answer of {0}")]
+    Rejected(Address),
 }
 
 impl Diagnose for RpcError {
@@ -126,6 +132,7 @@ impl Diagnose for RpcError {
             RpcError::Unreadable(_) => "RG0809",
             RpcError::NotAwaited(_) => "RG0810",
             RpcError::InState(_) => "RG0811",
+            RpcError::Rejected(_) => "RG0812",
         }
     }
 
@@ -147,6 +154,7 @@ impl Diagnose for RpcError {
             | RpcError::Unreadable(_)
             | RpcError::InState(_)
             | RpcError::Decode { .. }
+            | RpcError::Rejected(_)
             | RpcError::NotAwaited(_) => None,
         }
     }
@@ -161,7 +169,7 @@ pub struct Responses<T> {
 
 impl<T> Responses<T> {
     /// From what the stack says, each value read by `read`.
-    pub(super) fn new(
+    pub(crate) fn new(
         rows: Vec<Row>,
         method: &str,
         read: impl Fn(Reply) -> Result<T, String>,
@@ -251,6 +259,7 @@ fn outcome<T>(
         Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
         Status::Failed(Failure::InState) => RpcError::InState(from),
         Status::NoSuchMethod => RpcError::NoSuchMethod { from, method: method.to_owned() },
+        Status::Rejected => RpcError::Rejected(from),
         Status::Left => RpcError::Left(from),
         Status::Unreachable(Unreachable::NotMember) => RpcError::NotMember(from),
         Status::Unreachable(Unreachable::OnlyValues) => RpcError::OnlyValues(from),

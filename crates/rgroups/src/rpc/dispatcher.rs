@@ -10,7 +10,7 @@ use crate::inbox::Request;
 use crate::{Address, Channel, ObjectValue};
 use bytes::Bytes;
 use rgroups_core::rpc::{Ask, Call, Reply, Row};
-use rgroups_core::wire::{Method, MethodCall};
+use rgroups_core::wire::Method;
 use rgroups_core::{SendRefusal, SendResult};
 use std::collections::HashMap;
 use std::fmt;
@@ -85,6 +85,7 @@ pub struct DispatcherBuilder {
     handlers: HashMap<MethodName, Handler>,
     place: Place,
     threads: usize,
+    in_order: bool,
 }
 
 impl fmt::Debug for DispatcherBuilder {
@@ -162,6 +163,17 @@ impl DispatcherBuilder {
         self
     }
 
+    /// Carries out the requests of each caller one after the other, as they arrive, which is what JGroups does.
+    /// Those of other callers, and those with [`Flags::OOB`](crate::Flags::OOB), still run at the same time.
+    ///
+    /// A call within a handler that may come back to this member needs that flag: without it, it could
+    /// wait for the handler that waits for it, until its deadline.
+    #[must_use]
+    pub fn in_order(mut self) -> Self {
+        self.in_order = true;
+        self
+    }
+
     /// Begins to run handlers on the thread of the channel. A call of a handler that never waits then
     /// takes about half the time, as no other thread is woken for it, and such handlers run one after
     /// the other, in the order of the requests; one that waits for something goes on on the threads.
@@ -184,9 +196,9 @@ impl DispatcherBuilder {
 
     /// Begins to answer calls, in place of a dispatcher that the channel had before.
     pub fn build(self) -> Dispatcher {
-        let Self { channel, handlers, place, threads } = self;
+        let Self { channel, handlers, place, threads, in_order } = self;
         let inner = Arc::new_cyclic(|inner| {
-            let service = Arc::new(Service::new(handlers, place, threads, inner.clone()));
+            let service = Arc::new(Service::new(handlers, place, threads, in_order, inner.clone()));
             Inner { channel, service }
         });
         let service = Some(Arc::clone(&inner.service));
@@ -208,6 +220,7 @@ impl Dispatcher {
             handlers: HashMap::new(),
             place: Place::Threads,
             threads: THREADS,
+            in_order: false,
         }
     }
 
@@ -305,15 +318,7 @@ impl Dispatcher {
         call: ValueCall,
         options: CallOptions,
     ) -> Result<Responses<ObjectValue>, RpcError> {
-        self.call_wire(to.into(), call.into_wire(), options).await
-    }
-
-    pub(crate) async fn call_wire(
-        &self,
-        to: Targets,
-        call: MethodCall,
-        options: CallOptions,
-    ) -> Result<Responses<ObjectValue>, RpcError> {
+        let call = call.into_wire();
         if !call.fits() {
             return Err(RpcError::Encode { why: "more than 255 arguments".to_owned() });
         }
@@ -321,18 +326,19 @@ impl Dispatcher {
             Method::Named { name, .. } => name.clone(),
             Method::Numbered(number) => format!("number {number}"),
         };
-        let rows = self.rows(to, Ask::Values(call), options).await?;
+        let rows = self.rows(to.into(), Ask::Values(call), options).await?;
         Ok(Responses::new(rows, &method, |reply| Ok(value_of(reply))))
     }
 
-    async fn rows(
+    pub(crate) async fn rows(
         &self,
         to: Targets,
         ask: Ask,
         options: CallOptions,
     ) -> Result<Vec<Row>, RpcError> {
         let channel = &self.inner.channel;
-        let CallOptions { wait, timeout, flags, exclude } = options;
+        let CallOptions { wait, timeout, flags, exclude, filter } = options;
+        let filter = filter.map(|f| f.0);
         let to = match to {
             Targets::These(members) => Some(members.into_iter().map(|m| m.0).collect()),
             Targets::All if exclude.is_empty() => None,
@@ -345,7 +351,7 @@ impl Dispatcher {
         let by = channel.shared().clock.now() + timeout;
         let (reply, answer) = oneshot::channel();
         let make = |op| Request::Call {
-            call: Box::new(Call { op, to, ask, wait, timeout, flags }),
+            call: Box::new(Call { op, to, ask, wait, timeout, flags, filter }),
             by,
             reply,
         };

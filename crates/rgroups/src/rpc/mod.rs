@@ -45,14 +45,17 @@
 
 mod answers;
 mod dispatcher;
+mod filter;
 mod service;
 mod tasks;
+mod turns;
 #[cfg(feature = "rpc")]
 pub(crate) mod typed;
 mod values;
 
 pub use answers::{CallOptions, Responses, RpcError};
 pub use dispatcher::{Dispatcher, DispatcherBuilder, Targets};
+pub use filter::Filter;
 pub use rgroups_core::rpc::Wait;
 pub use service::Caller;
 pub(crate) use service::{Service, no_handlers};

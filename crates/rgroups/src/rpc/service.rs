@@ -2,6 +2,7 @@
 
 use super::dispatcher::{Dispatcher, Inner};
 use super::tasks::{Task, Tasks};
+use super::turns::Turns;
 use super::values::MethodName;
 use crate::inbox::Request;
 use crate::shared::Shared;
@@ -75,6 +76,8 @@ pub(super) enum Handler {
 pub(crate) struct Service {
     handlers: HashMap<MethodName, Arc<Handler>>,
     spawn: Spawn,
+    /// Where requests are carried out in order.
+    turns: Option<Turns>,
     dispatcher: Weak<Inner>,
 }
 
@@ -125,6 +128,7 @@ impl Service {
         handlers: HashMap<MethodName, Handler>,
         place: Place,
         threads: usize,
+        in_order: bool,
         dispatcher: Weak<Inner>,
     ) -> Self {
         let handlers = handlers.into_iter().map(|(name, h)| (name, Arc::new(h))).collect();
@@ -134,12 +138,12 @@ impl Service {
             Place::Channel => Box::new(move |task| tasks.begin_here(task)),
             Place::Elsewhere(spawn) => spawn,
         };
-        Self { handlers, spawn, dispatcher }
+        Self { handlers, spawn, turns: in_order.then(Turns::default), dispatcher }
     }
 
     /// Begins to carry a request out. Called by the driver, so it only hands the handler over.
     pub(crate) fn accept(&self, shared: &Arc<Shared>, requested: Requested) {
-        let Requested { request, from, ask, until, awaited } = requested;
+        let Requested { request, from, ask, until, awaited, oob } = requested;
         let name = match &ask {
             Ask::Bytes { method, .. } => MethodName::Named(method.clone()),
             Ask::Values(call) => match &call.method {
@@ -157,7 +161,11 @@ impl Service {
             dispatcher: self.dispatcher.clone(),
         };
         let mut answering = Answering { shared: Arc::clone(shared), request, answered: false };
+        let mut turn = self.turns.as_ref().filter(|_| !oob).map(|turns| turns.next(from));
         (self.spawn)(Box::pin(async move {
+            if let Some(turn) = &mut turn {
+                turn.wait().await;
+            }
             let outcome = match (&*handler, ask) {
                 (Handler::Bytes(h), Ask::Bytes { args, .. }) => h(caller, args).await,
                 (Handler::Values(h), Ask::Values(call)) => {

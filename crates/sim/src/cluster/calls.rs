@@ -172,7 +172,7 @@ impl Cluster {
         let method = if errand == Errand::Unknown { "nothing" } else { "call" };
         let ask = Ask::Bytes { method: method.into(), args: errand.write(op, call.size) };
         let flags = Flags::empty();
-        let command = Call { op, to, ask, wait, timeout: within, flags };
+        let command = Call { op, to, ask, wait, timeout: within, flags, filter: None };
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(Command::Call(command.into()));
             process.calls.insert(op);
@@ -185,7 +185,9 @@ impl Cluster {
     #[must_use]
     pub fn answers_are_pending(&self) -> bool {
         let mut processes = self.members.iter().filter_map(|m| m.process.as_ref());
-        processes.any(|p| !p.calls.is_empty() || !p.uses.is_empty())
+        processes.any(|p| {
+            !p.calls.is_empty() || !p.uses.is_empty() || p.map.iter().any(|m| !m.changes.is_empty())
+        })
     }
 
     /// What the application of `name` does with requests from now on.
@@ -201,10 +203,7 @@ impl Cluster {
     }
 
     pub(super) fn requested(&mut self, life: Life, local: Time, request: &Requested) {
-        let args = match &request.ask {
-            Ask::Bytes { args, .. } => args,
-            Ask::Values(call) => return self.change_requested(life, request, call),
-        };
+        let Ask::Bytes { args, .. } = &request.ask else { return };
         let Some((op, errand)) = Errand::read(args) else { return };
         self.record(Some(life), What::CarriedOut(op, request.from));
         let Some(member) = self.member_of(life) else { return };

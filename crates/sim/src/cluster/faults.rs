@@ -1,6 +1,7 @@
 //! What can be done to a cluster: starting, leaving, killing, freezing, slowing, splitting.
 
 use super::Cluster;
+use super::maps::{STATE_WITHIN, SharedMap};
 use super::member::{Appetite, Member, Process};
 use super::state::Provision;
 use crate::addresses;
@@ -9,6 +10,7 @@ use crate::connections::{Exit, Life};
 use crate::history::What;
 use crate::network::{Host, Link};
 use bytes::Bytes;
+use rgroups_core::map::Keeper;
 use rgroups_core::net::ConnId;
 use rgroups_core::node::{Bound, Node, NodeEnv, Port, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
@@ -117,8 +119,13 @@ impl Cluster {
         self.with_streams(|s, around| s.power_on(host, around));
         let mut process = Process::new(life, node);
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
+        process.map =
+            self.settings.map.then(|| SharedMap::new(Keeper::new(id, &self.settings.plan)));
         self.members[host.0].process = Some(process);
         self.record(Some(life), What::Started);
+        if self.settings.map {
+            self.ask_for_state(life, None, STATE_WITHIN);
+        }
         self.wake(life, Duration::ZERO);
     }
 

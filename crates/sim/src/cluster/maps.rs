@@ -1,49 +1,186 @@
-//! Applications that share a map: changes are calls with values, copies are part of the state.
+//! Applications that share a map ([`Settings::map`](super::Settings::map)), with the machines that real ones have.
 
 use super::Cluster;
-use super::calls::call_of;
-use crate::cluster::Errand;
 use crate::connections::Life;
-use crate::history::MadeCall;
-use rgroups_core::map::{Change, Replica};
-use rgroups_core::rpc::{Ask, Call, CallAnswer, Failure, Reply, Requested, Wait};
-use rgroups_core::wire::{Flags, Method, MethodCall};
-use rgroups_core::{Command, Duration, OpId};
+use crate::history::{MapEnd, MapFact, What};
+use rgroups_core::app::StateEnd;
+use rgroups_core::map::{Change, Commit, Duty, Keeper, Next, Replica, Undone};
+use rgroups_core::rpc::{Ask, Call, Wait};
+use rgroups_core::wire::Flags;
+use rgroups_core::{AppEvent, Command, Duration, OpId, SendResult, Time};
+use std::collections::BTreeMap;
+
+/// Calls of maps are told from everything else that an application asks by their numbers.
+const CALLS: u64 = 1 << 43;
+/// How long a state may take.
+pub(super) const STATE_WITHIN: Duration = Duration::from_secs(10);
+
+/// The map of one application.
+#[derive(Debug)]
+pub(super) struct SharedMap {
+    pub(super) keeper: Keeper,
+    /// Its first state has come, or there was nobody to have one.
+    open: bool,
+    /// By the call that runs for each.
+    pub(super) changes: BTreeMap<OpId, Changing>,
+    calls: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Changing {
+    number: usize,
+    commit: Commit,
+    until: Time,
+}
+
+impl SharedMap {
+    pub(super) fn new(keeper: Keeper) -> Self {
+        Self { keeper, open: false, changes: BTreeMap::new(), calls: 0 }
+    }
+
+    fn next_call(&mut self) -> OpId {
+        self.calls += 1;
+        OpId(CALLS + self.calls)
+    }
+}
 
 impl Cluster {
-    /// The application of `name` has everybody carry out a change of the map; `None` if no such node runs, or
-    /// the change is not possible. Ends as calls do.
-    pub fn change(&mut self, name: &str, change: &Change, within: Duration) -> Option<OpId> {
+    /// The application of `name` changes the map; `None` if it has none open, or the change is not possible.
+    /// Ends with a [`MapFact::Changed`] of this number.
+    pub fn change(&mut self, name: &str, change: &Change, within: Duration) -> Option<usize> {
         let life = self.life(name)?;
-        let call = change.to_call().ok()?;
-        let op = call_of(self.history.calls.len());
-        let (wait, errand) = (Wait::All, Errand::Answer);
-        let made = MadeCall { caller: life, to: None, wait, within, errand, nested_in: None };
-        self.history.calls.push(made);
-        let (ask, flags) = (Ask::Values(call), Flags::empty());
-        let call = Call { op, to: None, ask, wait, timeout: within, flags };
-        self.command(name, Command::Call(call.into()));
-        Some(op)
+        let standing = self.map_of(life).filter(|m| m.open)?.keeper.standing();
+        let commit = Commit::new(self.history.id(life), change, standing).ok()?;
+        let number = self.history.facts.len();
+        self.record(Some(life), What::Map(MapFact::Changes(number, change.clone())));
+        self.call_for(life, Changing { number, commit, until: self.now + within });
+        Some(number)
     }
 
     /// The copy of the application of `name`.
     #[must_use]
     pub fn copy(&self, name: &str) -> Option<&Replica> {
-        Some(&self.process(name)?.copy)
+        Some(self.process(name)?.map.as_ref()?.keeper.replica())
     }
 
-    pub(super) fn change_requested(&mut self, life: Life, request: &Requested, call: &MethodCall) {
-        let Method::Numbered(method) = call.method else { return };
-        let change = Change::of_call(method, call.args.clone());
-        let delay = self.settings.turn_delay;
-        let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
-        let answer = match change {
-            Ok(change) => CallAnswer::Done(Reply::Value(process.copy.carry_out(change).reply)),
-            Err(why) => {
-                CallAnswer::Failed(Failure::Error { class: None, message: why.to_string() })
+    /// Notes what the copy of `name` is.
+    pub fn sample_copy(&mut self, name: &str) {
+        if let Some(copy) = self.copy(name).cloned() {
+            self.record(self.life(name), What::Map(MapFact::Copy(copy)));
+        }
+    }
+
+    fn map_of(&mut self, life: Life) -> Option<&mut SharedMap> {
+        self.member_of(life)?.process.as_mut()?.map.as_mut()
+    }
+
+    /// Shows an event to the map, if there is one; whether it concerns nobody else.
+    pub(super) fn map_takes(&mut self, life: Life, event: &AppEvent) -> bool {
+        match event {
+            AppEvent::View(view) => self.tell_map(life, |k| k.installed(view)),
+            AppEvent::Primary { view, primacy } => {
+                self.tell_map(life, |k| k.primacy(*view, *primacy))
             }
+            AppEvent::Rejoining { .. } => self.tell_map(life, Keeper::excluded),
+            AppEvent::Requested(request) if matches!(request.ask, Ask::Values(_)) => {
+                self.tell_map(life, |k| k.requested((**request).clone()));
+                return true;
+            }
+            AppEvent::Resolved { op, result } if op.0 >= CALLS => {
+                self.map_call_ended(life, *op, result);
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// A fetch has ended with this map, with none as there is nobody, or has failed.
+    pub(super) fn map_fetched(
+        &mut self,
+        life: Life,
+        state: Result<Option<bytes::Bytes>, StateEnd>,
+    ) {
+        let Some(map) = self.map_of(life) else { return };
+        if state == Err(StateEnd::Closed) {
+            return;
+        }
+        if state.is_err() && !map.open {
+            // An application would open the map again.
+            return self.ask_for_state(life, None, STATE_WITHIN);
+        }
+        map.open = true;
+        self.tell_map(life, |k| {
+            if !state.is_ok_and(|s| s.is_some_and(|s| k.take(&s).is_ok())) {
+                k.not_fetched("no state".into());
+            }
+        });
+    }
+
+    fn tell_map(&mut self, life: Life, input: impl FnOnce(&mut Keeper)) {
+        let Some(map) = self.map_of(life) else { return };
+        let before = map.keeper.standing().in_step;
+        input(&mut map.keeper);
+        if let Some(view) = map.keeper.standing().in_step.filter(|v| Some(*v) != before) {
+            self.record(Some(life), What::Map(MapFact::InStep(view)));
+        }
+        while let Some(map) = self.map_of(life)
+            && let Some(duty) = map.keeper.poll()
+        {
+            match duty {
+                Duty::Answer(request, answer) => {
+                    self.submit(life, Command::AnswerRequest { request, answer })
+                }
+                Duty::Call(call) => {
+                    let call = Call { op: map.next_call(), ..call };
+                    self.submit(life, Command::Call(call.into()));
+                }
+                Duty::Fetch(from) => self.ask_for_state(life, Some(from), STATE_WITHIN),
+                Duty::Changed(_) | Duty::Merged(..) | Duty::Diverged(..) => {}
+            }
+        }
+    }
+
+    fn call_for(&mut self, life: Life, changing: Changing) {
+        let timeout = changing.until.since(self.now);
+        let Some(map) = self.map_of(life) else { return };
+        let (op, ask) = (map.next_call(), Ask::Values(changing.commit.call()));
+        map.changes.insert(op, changing);
+        let call = Call {
+            op,
+            to: None,
+            ask,
+            wait: Wait::All,
+            timeout,
+            flags: Flags::empty(),
+            filter: None,
         };
-        process.commands.push_back(Command::AnswerRequest { request: request.request, answer });
-        self.wake(life, delay);
+        self.submit(life, Command::Call(call.into()));
+    }
+
+    fn map_call_ended(&mut self, life: Life, op: OpId, result: &SendResult) {
+        let Some(map) = self.map_of(life) else { return };
+        let Some(mut changing) = map.changes.remove(&op) else { return };
+        let end = match result {
+            SendResult::Called(outcome) => {
+                match changing.commit.ended(&outcome.rows, map.keeper.standing()) {
+                    Next::Call => return self.call_for(life, changing),
+                    Next::End(Ok(answer)) => MapEnd::Done(answer),
+                    Next::End(Err(Undone::NotInStep)) => MapEnd::NotDone,
+                    Next::End(Err(_)) => MapEnd::Unknown,
+                }
+            }
+            SendResult::Refused(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
+            _ if changing.commit.was_carried_out() => MapEnd::Unknown,
+            _ => MapEnd::NotDone,
+        };
+        self.record(Some(life), What::Map(MapFact::Changed(changing.number, end)));
+    }
+
+    fn submit(&mut self, life: Life, command: Command) {
+        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+            process.commands.push_back(command);
+            self.wake(life, self.settings.turn_delay);
+        }
     }
 }

@@ -1,11 +1,11 @@
 //! A node of the cluster: the machine it runs on, and the process that runs there at the moment.
 
 use super::calls::{Handling, Nested};
+use super::maps::SharedMap;
 use super::state::{Piece, Provision, Question, Reading};
 use crate::agenda::Drift;
 use crate::connections::Life;
 use crate::history::MessageId;
-use rgroups_core::map::Replica;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -56,7 +56,7 @@ pub(super) struct Process {
     /// The multicasts that the application knows, in order.
     pub(super) contents: Vec<MessageId>,
     /// Its copy of the map that all share.
-    pub(super) copy: Replica,
+    pub(super) map: Option<SharedMap>,
     pub(super) reading: Option<Reading>,
     /// Uses of shared objects whose end it waits for.
     pub(super) uses: BTreeSet<OpId>,
@@ -102,7 +102,7 @@ impl Process {
             consumption_planned: false,
             consumed: Vec::new(),
             contents: Vec::new(),
-            copy: Replica::default(),
+            map: None,
             reading: None,
             uses: BTreeSet::new(),
             calls: BTreeSet::new(),

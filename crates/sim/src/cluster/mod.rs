@@ -53,6 +53,8 @@ pub struct Settings {
     pub seed: u64,
     /// What every node runs.
     pub plan: StackPlan,
+    /// Every application has a copy of one map, and begins with the state of another.
+    pub map: bool,
     /// The network.
     pub link: Link,
     /// The kernels.
@@ -79,6 +81,7 @@ impl Settings {
         Self {
             seed,
             plan,
+            map: false,
             link: Link::lan(),
             kernel: Kernel::default(),
             turn_delay: Duration::from_micros(20),

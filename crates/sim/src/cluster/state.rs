@@ -11,7 +11,6 @@ use bytes::Bytes;
 use rgroups_core::app::{
     AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, TakeState, Taken,
 };
-use rgroups_core::map::Replica;
 use rgroups_core::{AppEvent, Command, Duration, OpId, Uuid};
 
 /// What an application does when it is asked for its state.
@@ -75,7 +74,12 @@ impl Cluster {
     /// The application of `name` asks for a state: of `from`, or of whoever gives it.
     pub fn fetch_state(&mut self, name: &str, from: Option<&str>, within: Duration) {
         let from = from.and_then(|f| Some(self.history.id(self.life(f)?)));
-        let Some(life) = self.life(name) else { return };
+        if let Some(life) = self.life(name) {
+            self.ask_for_state(life, from, within);
+        }
+    }
+
+    pub(super) fn ask_for_state(&mut self, life: Life, from: Option<Uuid>, within: Duration) {
         let op = OpId(FETCHES + self.history.facts.len() as u64);
         let call = FetchState { op, from, timeout: within };
         if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
@@ -115,8 +119,8 @@ impl Cluster {
         let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         let mut state = (p.contents.len() as u32).to_be_bytes().to_vec();
         state.extend(p.contents.iter().flat_map(|m| m.0.to_be_bytes()));
-        match p.copy.snapshot() {
-            Ok(copy) if !p.copy.is_empty() => state.extend_from_slice(&copy),
+        match p.map.as_ref().map(|m| m.keeper.replica().snapshot()) {
+            Some(Ok(copy)) => state.extend_from_slice(&copy),
             _ => state.resize(state.len() + padding, 0),
         }
         let question = Some(Question { request, by, state: state.into() });
@@ -147,6 +151,7 @@ impl Cluster {
         op: OpId,
         result: Result<Option<FetchedState>, StateFailure>,
     ) {
+        let mut map = result.as_ref().map(|_| None).map_err(|f| f.end.clone());
         let ended = match result {
             Err(failure) => StateEnded::Failed(failure),
             Ok(None) => StateEnded::Nobody,
@@ -157,11 +162,7 @@ impl Cluster {
                     let state = f.state.or(read).unwrap_or_default();
                     p.contents = contents(&state);
                     n = p.contents.len();
-                    // Without entries in it there are only bytes that mean nothing, or none.
-                    let copy = state.slice(state.len().min(4 + 4 * n)..);
-                    if p.copy.install(&copy).is_err() {
-                        p.copy = Replica::default();
-                    }
+                    map = Ok(Some(state.slice(state.len().min(4 + 4 * n)..)));
                     let taken = What::StateTaken(p.contents.as_slice().into());
                     self.record(Some(life), taken);
                 }
@@ -169,6 +170,7 @@ impl Cluster {
             }
         };
         self.record(Some(life), What::StateFetched(op, ended));
+        self.map_fetched(life, map);
     }
 }
 

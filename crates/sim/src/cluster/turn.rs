@@ -168,6 +168,9 @@ impl Cluster {
     }
 
     fn tell_application(&mut self, life: Life, local: Time, event: AppEvent) -> Option<Ending> {
+        if self.map_takes(life, &event) {
+            return None;
+        }
         let what = match event {
             AppEvent::Deliver(delivery) => {
                 self.deliver(life, delivery);
@@ -177,6 +180,7 @@ impl Cluster {
                 self.deliver(life, row.into());
                 return None;
             }
+            AppEvent::NotUniform => What::NotUniform,
             AppEvent::View(v) => What::View(v),
             AppEvent::Resolved { op, result } if is_use(op) => {
                 self.used(life, op, result);

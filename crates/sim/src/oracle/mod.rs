@@ -14,6 +14,7 @@ pub mod credits;
 pub mod delivery;
 mod faults;
 pub mod locks;
+pub mod maps;
 pub mod memory;
 mod objects;
 pub mod observability;
@@ -30,6 +31,7 @@ pub mod tails;
 pub mod timeliness;
 pub mod transport;
 pub mod twins;
+pub mod uniform;
 mod validity;
 pub mod views;
 pub mod windows;
@@ -126,6 +128,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(sequencer::check(h, c));
     }
     found.extend(counters::check(h));
+    found.extend(maps::check(h));
     found.extend(locks::check(h));
     found.extend(wire::check(h, c));
     if c.flow_control {

@@ -36,6 +36,9 @@ fn exclusion(h: &History, life: Life) -> Option<Violation> {
         let follows = !view.is_merge() && view.id.id == before.id.id + 1;
         // A successor that has missed the view of a joiner excludes nobody: it never knew of it.
         let of_creator = h.views_of(h.life_of(view.id.creator)?);
+        let rival =
+            |v: &rgroups_core::View| v.is_merge() && v.id.id == before.id.id && v.id != before.id;
+        let follows = follows && !of_creator.iter().any(|(_, v)| rival(v));
         let knew = |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
         let gone = before
             .without(view)

@@ -141,8 +141,8 @@ fn difference(
     let as_one = a.came_from.is_some() && a.came_from == b.came_from && of_one_part;
     let counts = |m: &MessageId| {
         let message = h.message(*m);
-        // Who wants no copy of its own has none.
-        let copies = message.loopback || ![a.life, b.life].contains(&message.sender);
+        // Who wants no copy of its own has none, nor has the state that it gives.
+        let copies = message.loopback || !c.states && ![a.life, b.life].contains(&message.sender);
         let sent_here = || sent_in.get(m) == Some(&a.view.id);
         let lacks = if a.delivered.contains(m) { b } else { a };
         let was_there = |view: &ViewId| h.views_of(lacks.life).iter().any(|(_, v)| v.id == *view);

@@ -38,6 +38,9 @@ impl Passage {
 /// After so long every view is installed.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
+/// A decider waits a second for a report.
+const NEARLY_A_SECOND: Duration = Duration::from_millis(750);
+
 /// Connections that broke while nobody could be reached are made again within this time.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
@@ -99,7 +102,14 @@ fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> b
     let of_survivors = || all.iter().filter(|q| lives.contains(&q.life));
     let decided_before = of_survivors().filter(|q| q.to.id.id < p.to.id.id);
     let mut unknown_before = decided_before.filter_map(|q| q.unknown.as_ref());
-    lives.iter().any(|q| went_with_others(h, *q, p, unknown))
+    // No view replaces a merged one (decision 041): who still waits for that cannot speak of the next.
+    let still_merging = |q: &Passage| {
+        q.to.id == p.from.id
+            && q.to.is_merge()
+            && h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
+    };
+    of_survivors().any(still_merging)
+        || lives.iter().any(|q| went_with_others(h, *q, p, unknown))
         || lives.iter().any(|q| missed_a_merge(h, *q, p, unknown))
         || lives.iter().any(|q| was_never_there(h, *q, p, unknown))
         || lives.iter().any(ended)

@@ -56,6 +56,8 @@ fn is_significant(f: &Fact) -> bool {
         ),
         What::Started
         | What::Calls(_)
+        | What::Map(_)
+        | What::NotUniform
         | What::Uses(_)
         | What::FetchesState(..)
         | What::StateTaken(_)

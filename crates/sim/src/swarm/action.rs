@@ -24,6 +24,7 @@ impl Action {
             | Action::Send(n, _)
             | Action::Call(n, _)
             | Action::Count(n, ..)
+            | Action::Change(n, ..)
             | Action::Fetch(n, ..)
             | Action::Provide(n, _)
             | Action::Lock(n, ..) => Some(n),
@@ -58,6 +59,9 @@ impl fmt::Display for Action {
             Action::Call(from, call) => write_call(f, from, call),
             Action::Lock(n, lock, within, hold) => {
                 write!(f, "lock {n} {lock} within {} for {}", millis(*within), millis(*hold))
+            }
+            Action::Change(n, change, within) => {
+                write!(f, "change {n} {change:?} within {}", millis(*within))
             }
             Action::Count(n, counter, action, within) => {
                 write!(f, "count {n} {counter} {action:?} within {}", millis(*within))

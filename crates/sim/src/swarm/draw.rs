@@ -7,6 +7,7 @@ use super::{Profile, Task, node_name};
 use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
 use crate::network::Link;
 use rgroups_core::app::Sync;
+use rgroups_core::map::Change;
 use rgroups_core::protocols::counter::CounterAction;
 use rgroups_core::rpc::Wait;
 use rgroups_core::{Duration, Rng, SyncLevel};
@@ -69,6 +70,8 @@ pub enum Action {
     Call(String, Outcall),
     /// Do something with a counter, in so much time.
     Count(String, &'static str, CounterAction, Duration),
+    /// Change the map, in so much time.
+    Change(String, Change, Duration),
     /// Ask this member, or whoever gives it, for its state, for so long.
     Fetch(String, Option<String>, Duration),
     /// What its application does when it is asked for its state.
@@ -92,6 +95,9 @@ pub struct Workload {
 /// each doubles what the judge has to look at.
 pub(super) const COUNTERS: [&str; 8] =
     ["orders", "stock", "visits", "seats", "errors", "clicks", "cups", "doors"];
+
+/// The keys of the map are the numbers below this; so many for the same reason.
+pub(super) const KEYS: i32 = 12;
 
 /// The locks that members share.
 pub(super) const LOCKS: [&str; 3] = ["door", "gate", "hatch"];
@@ -151,6 +157,11 @@ impl Configuration {
         if task.locks {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0007);
             draw.locking();
+        }
+        draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0008);
+        tuning.uniform = task.is_ordered() && draw.rng.chance(0.5);
+        if task.maps {
+            draw.changing();
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);

@@ -155,6 +155,8 @@ pub struct Task {
     pub states: bool,
     /// The stack has LOCK and PRIMARY, and applications use locks.
     pub locks: bool,
+    /// The stack has SEQUENCER and a PRIMARY that refuses, and applications share a map.
+    pub maps: bool,
     /// A deliberately wrong protocol, by name (feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -175,13 +177,14 @@ impl Task {
             counters: false,
             states: false,
             locks: false,
+            maps: false,
             mutant: None,
         }
     }
 
     /// All that a swarm has: every profile as it is, and those in which it matters most with
     /// synchronous sends, with PRIMARY, with view synchrony, with total order, with calls of methods,
-    /// with counters, with states, with locks, and with windows in place of credits.
+    /// with counters, with states, with locks, with a map, and with windows in place of credits.
     #[must_use]
     pub fn all(members: usize) -> Vec<Task> {
         let of = |profile| Task::new(profile, members);
@@ -200,8 +203,34 @@ impl Task {
             .chain(changes.map(|p| Task { counters: true, ..of(p) }))
             .chain(states.map(|p| Task { states: true, ..of(p) }))
             .chain(changes.map(|p| Task { locks: true, ..of(p) }))
+            .chain(changes.map(|p| Task { maps: true, ..of(p) }))
             .chain(windows.map(|p| Task { stack: Stack::Windows, ..of(p) }))
             .collect()
+    }
+
+    /// What is built on groups: locks, counters, a map, total order and calls, each while nodes die, come
+    /// and go, are slow, and are split and merged.
+    #[must_use]
+    pub fn blocks(members: usize) -> Vec<Task> {
+        let each = |profile| {
+            let of = || Task::new(profile, members);
+            [
+                Task { locks: true, ..of() },
+                Task { counters: true, ..of() },
+                Task { maps: true, ..of() },
+                Task { order: true, ..of() },
+                Task { calls: true, ..of() },
+            ]
+        };
+        [Profile::Churn, Profile::Partition, Profile::Slow, Profile::Mixed]
+            .into_iter()
+            .flat_map(each)
+            .collect()
+    }
+
+    /// Whether the stack has SEQUENCER.
+    fn is_ordered(&self) -> bool {
+        self.order || self.maps
     }
 
     /// The command that repeats one seed of it.
@@ -220,9 +249,10 @@ impl Task {
         let calls = if self.calls { " --calls" } else { "" };
         let counters = if self.counters { " --counters" } else { "" };
         let locks = if self.locks { " --locks" } else { "" };
+        let maps = if self.maps { " --maps" } else { "" };
         let (profile, members) = (self.profile, self.members);
         format!(
-            "rgroups sim replay {seed} --profile {profile} --members {members}{stack}{sends}{primary}{vsync}{order}{calls}{counters}{states}{locks}{mutant}"
+            "rgroups sim replay {seed} --profile {profile} --members {members}{stack}{sends}{primary}{vsync}{order}{calls}{counters}{states}{locks}{maps}{mutant}"
         )
     }
 }

@@ -69,6 +69,8 @@ pub struct Tuning {
     pub max_size: u64,
     /// `STATE.window`, where STATE stands in the place of STATE_TRANSFER.
     pub state_window: Option<u64>,
+    /// `SEQUENCER.uniform`, where there is total order.
+    pub uniform: bool,
 }
 
 /// The transports' default `max_size`.
@@ -114,6 +116,7 @@ impl Tuning {
             windows,
             max_size,
             state_window: None,
+            uniform: false,
         }
     }
 

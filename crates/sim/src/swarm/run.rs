@@ -1,6 +1,6 @@
 //! Executing a configuration, phase by phase.
 
-use super::draw::{Action, COUNTERS, Configuration, LOCKS};
+use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
 use super::shrink::Selection;
 use super::{Profile, Task};
@@ -10,12 +10,14 @@ use crate::history::{MessageId, Phase, What};
 use crate::network::Link;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::{self, Conditions, Violation, twins};
+use rgroups_core::map::Change;
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::counter::{CounterAction, CounterConfig};
 use rgroups_core::protocols::lock::LockConfig;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::rpc::Wait;
+use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
@@ -79,7 +81,7 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
         let again = run_configuration(&c, false).0.transcript_hash;
         outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
         // A state is cut where it is asked for, which is another moment in another packing.
-        if task.profile == Profile::Lan && !task.states {
+        if task.profile == Profile::Lan && !task.states && !task.maps {
             outcome.violations.extend(packing_changes_nothing(&c));
         }
     }
@@ -100,7 +102,11 @@ pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
     let cluster = execute(c, keep_lines);
-    let violations = oracle::check_all(cluster.history(), &conditions(c));
+    let mut violations = oracle::check_all(cluster.history(), &conditions(c));
+    // What a member is given in a state it does not deliver.
+    if c.tuning.uniform && !conditions(c).states {
+        violations.extend(oracle::uniform::check(cluster.history()));
+    }
     let stats = stats(&cluster);
     let hash = cluster.transcript().hash();
     let lines = cluster.transcript().lines().to_vec();
@@ -131,11 +137,11 @@ fn conditions(c: &Configuration) -> Conditions {
         duplication: c.link.duplication > 0.0,
         // What is forwarded, what is called and what is given is charged too, and no ledger knows how much that is.
         flow_control: c.tuning.windows.is_none()
-            && !c.task.order
+            && !c.task.is_ordered()
             && !c.task.calls
             && !c.task.states,
-        ordered: c.task.order,
-        states: c.task.states,
+        ordered: c.task.is_ordered(),
+        states: c.task.states || c.task.maps,
         windows: c.tuning.windows.clone(),
         bounds: Some(bounds(c)),
     }
@@ -158,7 +164,7 @@ fn bounds(c: &Configuration) -> Bounds {
         merge_interval: MERGE_INTERVAL,
         merge_timeout: Duration::from_secs(5),
         retransmission: Duration::from_secs(1),
-        view_hold: if c.task.vsync || c.task.order {
+        view_hold: if c.task.vsync || c.task.is_ordered() {
             VIEW_SYNCHRONY_TIMEOUT * 3
         } else {
             Duration::ZERO
@@ -189,14 +195,19 @@ struct Run {
 impl Run {
     fn new(c: &Configuration, keep_lines: bool) -> Self {
         let mut plan = c.tuning.plan(c.task.members);
-        if c.task.primary || c.task.counters || c.task.locks {
+        if c.task.primary || c.task.counters || c.task.locks || c.task.maps {
             let quorum = (c.task.members / 2 + 1).to_string();
             plan = plan
                 .insert_above("GMS", PrimaryConfig::default())
                 .with("PRIMARY", "quorum", &quorum);
         }
-        if c.task.order {
-            plan = plan.insert_below("FRAG2", SequencerConfig::default());
+        if c.task.maps {
+            plan = plan.with("PRIMARY", "minority", "refuse");
+        }
+        if c.task.is_ordered() {
+            let uniform = c.tuning.uniform;
+            plan = plan
+                .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() });
         }
         if c.task.counters
             && let Some(top) = plan.protocols.last().map(ProtocolConfig::name)
@@ -211,8 +222,13 @@ impl Run {
         if c.task.vsync {
             plan = plan.with("GMS", "view_synchrony", "true");
         }
-        let settings =
-            Settings { link: c.link, keep_lines, coverage: true, ..Settings::new(c.seed, plan) };
+        let settings = Settings {
+            link: c.link,
+            map: c.task.maps,
+            keep_lines,
+            coverage: true,
+            ..Settings::new(c.seed, plan)
+        };
         #[cfg(feature = "mutants")]
         let settings = Settings {
             mutant: c.task.mutant.as_deref().and_then(rgroups_core::mutants::Mutant::named),
@@ -265,6 +281,9 @@ impl Run {
             }
             Action::Lock(name, lock, within, hold) => {
                 let _ = c.lock(name, lock, *within, *hold);
+            }
+            Action::Change(name, change, within) => {
+                let _ = c.change(name, change, *within);
             }
             Action::Send(from, message) => {
                 // Whoever does not run at the moment sends nothing.
@@ -319,6 +338,9 @@ impl Run {
         if c.task.locks {
             self.final_turns(&names);
         }
+        if c.task.maps {
+            self.final_changes(&names);
+        }
         let sent = first..self.cluster.history().messages.len();
         let ids: Vec<MessageId> = sent.map(|i| MessageId(i as u32)).collect();
         let mut seen = 0;
@@ -336,6 +358,7 @@ impl Run {
         self.cluster.note(What::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_rest();
+        names.iter().for_each(|name| self.cluster.sample_copy(name));
     }
 
     /// Everybody calls all, and those all again: nothing disturbs it, so all of it is answered.
@@ -355,6 +378,14 @@ impl Run {
             for lock in LOCKS {
                 self.cluster.lock(name, lock, Duration::from_secs(30), Duration::from_millis(50));
             }
+        }
+    }
+
+    /// Every key is asked what it has, by the members in turn.
+    fn final_changes(&mut self, names: &[String]) {
+        for (key, name) in (0..KEYS).zip(names.iter().cycle()) {
+            let change = Change::PutIfAbsent { key: Value::Int(key), value: Value::Int(-1) };
+            self.cluster.change(name, &change, Duration::from_secs(50));
         }
     }
 

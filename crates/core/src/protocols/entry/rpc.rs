@@ -12,7 +12,7 @@ impl Entry {
         let (op, until) = (call.op, cx.now + call.timeout);
         self.calls.insert(op, Some(until));
         let token = cx.app_token(op);
-        if let Some(why) = self.refusal_of_call(cx) {
+        if let Some(why) = self.refusal_of_call(&call, cx) {
             return cx.resolve(token, Err(why));
         }
         cx.arm(TimerKey(op.0), until);
@@ -26,12 +26,16 @@ impl Entry {
         }
     }
 
-    fn refusal_of_call(&self, cx: &Cx<'_>) -> Option<SendRefusal> {
+    fn refusal_of_call(&self, call: &Call, cx: &Cx<'_>) -> Option<SendRefusal> {
         if self.state != State::Open || cx.group().view.is_none() {
             return Some(SendRefusal::Closed);
         }
         if outside(cx) == Some(Primacy::No) {
             return Some(SendRefusal::NotPrimary);
+        }
+        // The calls that fill the table may be waiting for this one.
+        if crate::map::is_comparison(&call.ask) {
+            return None;
         }
         if !self.remote_calls.has_room() {
             return Some(SendRefusal::TooManyCalls { limit: MAX_CALLS as u64 });

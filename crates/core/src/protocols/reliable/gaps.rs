@@ -1,8 +1,9 @@
 //! The missing numbers of a window, as ascending ranges with the time each was noticed. A message
 //! that arrives ahead opens at most one range, so the list costs no more than what was received.
 //!
-//! A range is asked for early once, after a short delay, and from then on once per round when it was
-//! already missing a round ago. Ranges that close unasked are reordering, not loss: the early delay
+//! A range is asked for early, after a short delay; again when the answer takes twice as long as answers
+//! do, with a pause that doubles; and once per round when it was already missing a round ago.
+//! Ranges that close unasked are reordering, not loss: the early delay
 //! grows to three times the longest of those seen lately (JGroups, which has no early request, waits for
 //! one or two whole rounds: JGRP-1539).
 
@@ -17,7 +18,14 @@ pub(crate) struct Gap {
     pub(crate) from: i64,
     pub(crate) to: i64,
     since: Time,
-    asked: bool,
+    asked: Option<Asked>,
+}
+
+/// When a range was last asked for, and how often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Asked {
+    last: Time,
+    times: u32,
 }
 
 /// How one request message may look.
@@ -36,7 +44,14 @@ pub(crate) struct Gaps {
     reordering: Duration,
     /// Somebody waits for what is missing.
     hurried: bool,
+    /// How long answers take, on average; `None` before the first.
+    answers_take: Option<Duration>,
+    /// When the lowest missing number last came: the rest of that answer may be on its way.
+    moved: Time,
 }
+
+/// After so many requests a range is left to the rounds.
+const MOST_EARLY: u32 = 6;
 
 /// How long a gap must last before it is asked for where somebody waits: messages that overtake each
 /// other in a local network are closer together than that.
@@ -46,7 +61,7 @@ impl Gaps {
     /// Notices that `from..=to` is missing. Above all that was noticed before.
     pub(super) fn open(&mut self, from: i64, to: i64, now: Time) {
         debug_assert!(self.list.back().is_none_or(|g| from.wrapping_sub(g.to) > 0));
-        self.list.push_back(Gap { from, to, since: now, asked: false });
+        self.list.push_back(Gap { from, to, since: now, asked: None });
     }
 
     /// `seqno` arrived. True if it was missing and had been asked for.
@@ -69,11 +84,22 @@ impl Gaps {
                 self.list.insert(at + 1, rest);
             }
         }
-        if !asked {
-            self.reordering = self.reordering.max(now.since(since) * 3);
+        match asked {
+            None => self.reordering = self.reordering.max(now.since(since) * 3),
+            Some(asked) => {
+                // It may answer an earlier request; then the pause was too short, and still grows by this.
+                let took = now.since(asked.last);
+                self.answers_take = Some(self.answers_take.map_or(took, |t| (t * 7 + took) / 8));
+                // What others ask for is multicast again, and looks like reordering here. Without this, each
+                // member of a lossy group would learn to wait three times as long as the others.
+                self.reordering = self.reordering * 7 / 8;
+                if at == 0 && from == seqno {
+                    self.moved = now;
+                }
+            }
         }
         self.hurried &= !self.list.is_empty();
-        asked
+        asked.is_some()
     }
 
     /// A message came that its sender waits for: what is missing in front of it is asked for sooner.
@@ -102,22 +128,32 @@ impl Gaps {
         delay.max(self.reordering)
     }
 
-    /// When the next early request is due.
-    pub(crate) fn next_early(&self, delay: Duration) -> Option<Time> {
-        let first = self.list.iter().find(|g| !g.asked)?;
-        Some(first.since + self.patience(delay))
+    /// When a gap is to be asked for ahead of the rounds.
+    fn schedule(&self, delay: Duration) -> impl Fn(&Gap) -> Option<Time> + use<> {
+        let (patience, moved) = (self.patience(delay), self.moved);
+        let pause = self.answers_take.map(|t| (t * 2).max(delay).max(self.reordering));
+        move |gap| match gap.asked {
+            None => Some(gap.since + patience),
+            Some(Asked { times: MOST_EARLY.., .. }) => None,
+            Some(Asked { last, times }) => Some(last.max(moved) + pause? * (1 << (times - 1))),
+        }
     }
 
-    /// What is to be asked for early now: each gap once.
+    /// When the next early request is due.
+    pub(crate) fn next_early(&self, delay: Duration) -> Option<Time> {
+        self.list.iter().filter_map(self.schedule(delay)).min()
+    }
+
+    /// What is to be asked for early now.
     pub(crate) fn early(
         &mut self,
         now: Time,
         delay: Duration,
         limits: RequestLimits,
     ) -> Vec<SeqnoList> {
-        let patience = self.patience(delay);
-        let lists = self.collect(limits, |g| !g.asked && g.since + patience <= now);
-        self.hurried &= self.list.iter().any(|g| !g.asked);
+        let due = self.schedule(delay);
+        let lists = self.collect(now, limits, |g| due(g).is_some_and(|at| at <= now));
+        self.hurried &= self.list.iter().any(|g| g.asked.is_none());
         lists
     }
 
@@ -129,12 +165,18 @@ impl Gaps {
         limits: RequestLimits,
     ) -> Vec<SeqnoList> {
         self.reordering = self.reordering * 7 / 8;
-        self.collect(limits, |g| g.since + interval <= now)
+        self.collect(now, limits, |g| g.since + interval <= now)
     }
 
-    fn collect(&mut self, limits: RequestLimits, due: impl Fn(&Gap) -> bool) -> Vec<SeqnoList> {
+    fn collect(
+        &mut self,
+        now: Time,
+        limits: RequestLimits,
+        due: impl Fn(&Gap) -> bool,
+    ) -> Vec<SeqnoList> {
         let gaps = self.list.iter_mut().filter(|g| due(g)).map(|g| {
-            g.asked = true;
+            let times = g.asked.map_or(1, |a| a.times.saturating_add(1));
+            g.asked = Some(Asked { last: now, times });
             (g.from, g.to)
         });
         lists_of(gaps, limits)
@@ -216,6 +258,31 @@ mod tests {
         assert!(g.early(at(9), MS * 5, LIMITS).is_empty());
         assert!(g.round(at(99), MS * 100, LIMITS).is_empty(), "not missing for a whole round");
         assert_eq!(numbers(&g.round(at(100), MS * 100, LIMITS)), [2, 3]);
+    }
+
+    #[test]
+    fn an_answer_that_is_late_is_asked_for_again_ever_more_rarely() {
+        let mut g = Gaps::default();
+        let at = |ms: u32| Time::ZERO + MS * ms;
+        g.open(2, 3, at(0));
+        g.early(at(5), MS * 5, LIMITS);
+        assert_eq!(g.next_early(MS * 5), None, "nothing is known of this link");
+        g.fill(2, at(15));
+        for due in [35, 75, 155, 315, 635] {
+            assert_eq!(g.next_early(MS * 5), Some(at(due)));
+            assert_eq!(numbers(&g.early(at(due), MS * 5, LIMITS)), [3]);
+        }
+        assert_eq!(g.next_early(MS * 5), None);
+    }
+
+    #[test]
+    fn where_nearly_all_gaps_are_losses_patience_does_not_last() {
+        let mut g = Gaps::default();
+        g.open(1, 21, Time::ZERO);
+        g.fill(1, Time::ZERO + MS * 4);
+        g.early(Time::ZERO + MS * 12, MS * 5, LIMITS);
+        assert!((2..=21).all(|n| g.fill(n, Time::ZERO + MS * 13)));
+        assert_eq!(g.patience(MS * 5), MS * 5);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! When missing messages are asked for: the two timers that reliable layers share, and the request.
 //!
-//! The early timer follows the youngest gap nobody asked for; the tick runs once per interval while
+//! The early timer follows the gap that is due first; the tick runs once per interval while
 //! there is anything to do, and not at all in a quiet group.
 
 use super::gaps::{self, Gaps, RequestLimits};

@@ -49,12 +49,14 @@ impl Slots {
     }
 
     /// The slot of `seqno`, if its segment exists.
+    #[inline]
     pub(super) fn get(&self, seqno: i64) -> Option<&Slot> {
         let (segment, at) = self.index(seqno)?;
         self.segments.get(segment)?.as_ref().map(|s| &s[at])
     }
 
     /// The slot of `seqno`, if its segment exists, to be changed.
+    #[inline]
     pub(super) fn get_mut(&mut self, seqno: i64) -> Option<&mut Slot> {
         let (segment, at) = self.index(seqno)?;
         self.segments.get_mut(segment)?.as_mut().map(|s| &mut s[at])
@@ -62,6 +64,7 @@ impl Slots {
 
     /// Stores `slot` for `seqno`, which is not below what was dropped. `low` is the number up to
     /// which nothing is stored.
+    #[inline]
     pub(super) fn put(&mut self, seqno: i64, slot: Slot, low: i64) {
         if self.segments.is_empty() {
             self.base = low.wrapping_add(1);
@@ -80,6 +83,7 @@ impl Slots {
     }
 
     /// Takes what is in the slot of `seqno`.
+    #[inline]
     pub(super) fn take(&mut self, seqno: i64) -> Slot {
         self.get_mut(seqno).map(core::mem::take).unwrap_or_default()
     }

@@ -232,6 +232,7 @@ impl Window {
             self.received = seqno;
             seqno = seqno.wrapping_add(1);
         }
+        self.delivered = self.received;
         self.advance();
     }
 
@@ -350,6 +351,7 @@ impl Window {
         Some(self.low)
     }
 
+    #[inline]
     fn drop_slot(&mut self, seqno: i64) {
         match self.slots.take(seqno) {
             Slot::Held(m) => {

@@ -72,18 +72,15 @@ const MOST_ROOM: usize = 16;
 struct Run(Option<Batch>);
 
 impl Run {
-    fn push(&mut self, src: Uuid, m: Message, room: usize, cx: &mut Cx<'_>) {
+    /// Returns the batch that ends before this message.
+    fn push(&mut self, src: Uuid, m: Message, room: usize) -> Option<Batch> {
         match &mut self.0 {
-            Some(batch) if batch.src == src => batch.push(m),
-            other => {
-                let batch = other.replace(Batch::begun(src, m, room.min(MOST_ROOM)));
-                batch.into_iter().for_each(|b| cx.deliver_up(b));
+            Some(batch) if batch.src == src => {
+                batch.push(m);
+                None
             }
+            other => other.replace(Batch::begun(src, m, room.min(MOST_ROOM))),
         }
-    }
-
-    fn end(self, cx: &mut Cx<'_>) {
-        self.0.into_iter().for_each(|b| cx.deliver_up(b));
     }
 }
 
@@ -237,7 +234,10 @@ impl Sequencer {
             self.deliver(src, m, left, &mut run, cx);
             left -= 1;
         }
-        run.end(cx);
+        if let Some(batch) = run.0 {
+            self.uniform.deliver(batch, cx);
+        }
+        self.uniform.stir(cx);
         if self.ordering.held() > 0 {
             self.drop_held_and_delivered(cx);
         }
@@ -294,7 +294,9 @@ impl Sequencer {
             return settle(src, receipt, cx);
         }
         self.counters.delivered += 1;
-        run.push(sender, m, room, cx);
+        if let Some(batch) = run.push(sender, m, room) {
+            self.uniform.deliver(batch, cx);
+        }
     }
 
     /// The receipt with which a message of `sender` goes up that `src` has ordered.

@@ -19,7 +19,7 @@ pub(super) struct Leave;
 impl Sequencer {
     /// Whether the request waits.
     pub(super) fn leaves_later(&mut self, cx: &mut Cx<'_>) -> bool {
-        if self.own.len() == 0 || self.view.is_none() || self.leave.is_some() {
+        if self.has_all_back(cx) || self.view.is_none() || self.leave.is_some() {
             return false;
         }
         self.leave = Some(Leave);
@@ -27,9 +27,13 @@ impl Sequencer {
         true
     }
 
+    fn has_all_back(&self, cx: &Cx<'_>) -> bool {
+        self.own.len() == 0 && !self.uniform.holds(cx.local())
+    }
+
     /// Everything has come back.
     pub(super) fn leave_if_done(&mut self, cx: &mut Cx<'_>) {
-        if self.leave.is_some() && self.own.len() == 0 {
+        if self.leave.is_some() && self.has_all_back(cx) {
             self.leave_now(cx);
         }
     }

@@ -22,6 +22,7 @@ mod ordering;
 mod seen;
 #[cfg(test)]
 mod tests;
+mod uniform;
 
 use crate::event::Room;
 use crate::protocols::flow::RefusedWhole;
@@ -38,6 +39,7 @@ use delivering::Delivering;
 use forwarding::{Own, Pace};
 use leaving::{LEAVE, Leave};
 use ordering::{Forwarded, Ordering};
+use uniform::{ADVANCE, Uniform};
 
 crate::attributes! {
     /// Total order of multicasts (`SEQUENCER`).
@@ -53,6 +55,9 @@ crate::attributes! {
         /// Whether messages that were forwarded and have not come back are forwarded to the next
         /// sequencer, else they are lost with the one that they were forwarded to. Default true.
         flush_forward_table: bool = true,
+        /// This member delivers a multicast only when every member has it. The others need not
+        /// set it. Not in JGroups. Default false.
+        uniform: bool = false,
     }
 }
 
@@ -74,6 +79,7 @@ pub struct Sequencer {
     own: Own,
     ordering: Ordering,
     delivering: Delivering,
+    uniform: Uniform,
     /// What flow control was asked to take and has not admitted: under which key of ours.
     in_line: Option<InLine>,
     next_key: u64,
@@ -123,6 +129,7 @@ impl Sequencer {
     pub fn new(config: SequencerConfig) -> Self {
         Self {
             delivering: Delivering::new(config.delivery_table_max_size),
+            uniform: Uniform::new(config.uniform),
             config,
             view: None,
             own: Own::default(),
@@ -215,6 +222,7 @@ impl Sequencer {
         let former = self.sequencer();
         let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
+        self.uniform.leave_view(view, cx);
         self.delivering.enter(former, view);
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
@@ -302,6 +310,8 @@ impl Protocol for Sequencer {
             id: Some(ProtId::SEQUENCER),
             interests: Interests {
                 down: Traffic::Multicast,
+                up: if self.config.uniform { Traffic::Multicast } else { Traffic::None },
+                up_with: Some(ProtId::SEQUENCER2),
                 events: true,
                 consumed: true,
                 ..Interests::default()
@@ -323,6 +333,7 @@ impl Protocol for Sequencer {
         if let Some(InLine { what: Waits::Forwarded(f), .. }) = self.in_line.take() {
             f.settle(cx);
         }
+        self.uniform = Uniform::new(self.config.uniform);
         self.view = None;
         self.leave = None;
     }
@@ -336,9 +347,15 @@ impl Protocol for Sequencer {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        match batch.multicast {
-            true => self.receive_ordered(batch, cx),
-            false => self.receive_forwards(batch, cx),
+        if batch.oob {
+            self.uniform.receive(batch, cx);
+        }
+        if !batch.multicast {
+            return self.receive_forwards(batch, cx);
+        }
+        self.receive_ordered(batch, cx);
+        if self.sequencer() == Some(batch.src) {
+            self.uniform.passes(batch);
         }
     }
 
@@ -358,6 +375,12 @@ impl Protocol for Sequencer {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             LEAVE => self.leave_now(cx),
+            ADVANCE => {
+                if let Some(view) = &self.view {
+                    self.uniform.advance(view, cx);
+                }
+                self.leave_if_done(cx);
+            }
             _ => self.repeat(cx),
         }
     }
@@ -391,6 +414,12 @@ impl Protocol for Sequencer {
             Query::Room { dest: None, oob: false, .. } if self.view.is_some() => {
                 Some(Answer::Room(self.room()))
             }
+            Query::DeliveredUpTo { of, multicast: true } if self.sequencer() == Some(*of) => {
+                self.uniform.delivered().map(Answer::Number)
+            }
+            Query::DeliveredAhead if self.uniform.is_overtaken() => {
+                Some(Answer::DeliveredAhead(true))
+            }
             _ => None,
         }
     }
@@ -411,6 +440,7 @@ impl Protocol for Sequencer {
         out("waiting_forwards", self.ordering.waiting() as u64);
         out("held_forwards", self.ordering.held() as u64);
         out("held_bcasts", self.delivering.early() as u64);
+        out("waiting_for_all", self.uniform.len() as u64);
         out("duplicates", c.duplicates);
         out("forwards_repeated", c.repeated);
         out("passed_over", c.passed_over);

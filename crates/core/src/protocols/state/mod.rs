@@ -286,10 +286,18 @@ impl Protocol for StateTransfer {
 
 /// What this member has delivered.
 fn own_digest(cx: &Cx<'_>) -> Digest {
-    match cx.ask_below(&Query::Digest) {
-        Some(Answer::Digest(d)) => d,
-        _ => Digest::default(),
+    let Some(Answer::Digest(mut digest)) = cx.ask_below(&Query::Digest) else {
+        return Digest::default();
+    };
+    // In uniform order the last multicasts of the sequencer may wait between the windows and here.
+    if let Some(&of) = cx.group().members().first()
+        && let Some(pair) = digest.get(of)
+        && let Some(Answer::Number(delivered)) =
+            cx.ask_below(&Query::DeliveredUpTo { of, multicast: true })
+    {
+        digest.set(of, wire::SeqnoPair { delivered, ..pair });
     }
+    digest
 }
 
 #[cfg(test)]

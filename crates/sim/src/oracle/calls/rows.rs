@@ -107,7 +107,7 @@ impl Ended<'_> {
             Status::Unreachable(Unreachable::NotMember) => {
                 !done && first_views(h, self.course).iter().any(|v| !v.contains(m))
             }
-            Status::Unreachable(Unreachable::OnlyValues) => false,
+            Status::Unreachable(Unreachable::OnlyValues) | Status::Rejected => false,
             Status::TimedOut { sent } => {
                 let within = self.course.made.within;
                 let early = self.ended(h) + imprecision(within) < self.began(h) + within;
@@ -131,7 +131,7 @@ impl Ended<'_> {
         let since = |given: &(usize, Given)| h.facts[given.0].at > *at;
         let late = match row.status {
             Status::TimedOut { .. } | Status::NotAwaited => true,
-            Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod => {
+            Status::Answered(_) | Status::Rejected | Status::Failed(_) | Status::NoSuchMethod => {
                 work.given.get(&(self.course.op, row.member)).is_some_and(since)
             }
             Status::Left | Status::Unreachable(_) => false,

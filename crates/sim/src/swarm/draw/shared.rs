@@ -1,9 +1,11 @@
-//! What applications do with what they share: counters, states and locks.
+//! What applications do with what they share: counters, a map, states and locks.
 
-use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, LOCKS};
+use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS};
 use crate::cluster::Provision;
 use rgroups_core::Duration;
+use rgroups_core::map::Change;
 use rgroups_core::protocols::counter::CounterAction;
+use rgroups_core::wire::Value;
 
 impl Draw {
     /// Counters are added to, compared and read by everybody, more often while faults begin.
@@ -26,6 +28,26 @@ impl Draw {
             };
             let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
             self.at(when, Action::Count(name, counter, action, within));
+        }
+    }
+
+    /// Everybody changes the same few keys, often two at the same moment. No value is put twice.
+    pub(super) fn changing(&mut self) {
+        const MOMENTS: i32 = 100;
+        for moment in 0..MOMENTS {
+            let when = self.within(Duration::from_secs(2), FAULTS_UNTIL + Duration::from_secs(4));
+            let key = self.rng.below(KEYS as u64) as i32;
+            for rival in 0..=self.rng.below(2) as i32 {
+                let (key, value) = (Value::Int(key), Value::Int(moment * 2 + rival));
+                let change = match self.rng.below(4) {
+                    0 => Change::Remove { key },
+                    1 => Change::PutIfAbsent { key, value },
+                    _ => Change::Put { key, value },
+                };
+                let name = self.someone();
+                let within = self.within(Duration::from_millis(50), Duration::from_secs(20));
+                self.at(when, Action::Change(name, change, within));
+            }
         }
     }
 

@@ -40,6 +40,8 @@ use send::SendConnection;
 
 /// Connections are looked through for those that have expired.
 const REAP: TimerKey = TimerKey(3);
+/// A connection may have fallen silent with its last message unacknowledged.
+const PROBE: TimerKey = TimerKey(5);
 
 /// The layer.
 #[derive(Debug)]
@@ -128,6 +130,7 @@ impl ReliableUnicast {
     fn reset(&mut self, cx: &mut Cx<'_>) {
         self.schedule.reset(cx);
         cx.disarm(REAP);
+        cx.disarm(PROBE);
         let (next_conn_id, last_stamp) = (self.next_conn_id, self.last_stamp);
         cx.disarm(REPORT);
         *self = Self { next_conn_id, last_stamp, ..Self::with(self.settings) };
@@ -302,6 +305,7 @@ impl Protocol for ReliableUnicast {
                 self.request_missing(cx, true);
             }
             TICK => self.tick(cx),
+            PROBE => self.probe_tails(cx),
             REPORT => self.report(cx),
             _ => self.reap(cx),
         }

@@ -1,5 +1,6 @@
-//! Asking for an acknowledgement without sending a message again (UNICAST4, between members of this
-//! toolkit). There an overdue acknowledgement mostly means that the application is slow, not that
+//! Asking for an acknowledgement without sending a message again (between members of this toolkit): soon
+//! after the last message of a burst, whose loss the receiver cannot see, and with UNICAST4 in every round.
+//! There an overdue acknowledgement mostly means that the application is slow, not that
 //! something was lost. So the sender only names its highest number; the receiver asks for what it lacks
 //! of that, and says again what it has consumed.
 

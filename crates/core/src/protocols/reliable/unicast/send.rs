@@ -6,10 +6,15 @@ use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
 use super::super::window::Window;
 use super::probe::Probe;
-use super::{ReliableUnicast, Standing};
-use crate::wire::{Flags, Header, SeqnoList, header::UnicastHeader};
+use super::{PROBE, ReliableUnicast, Standing};
+use crate::wire::{Flags, Header, ProtId, SeqnoList, header::UnicastHeader};
 use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Trace, Uuid, tag};
 use alloc::vec::Vec;
+
+/// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.
+/// A lost credit, request or answer would else be repeated after a round and a half.
+const PROBES: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
 
 /// What we send to one peer.
 #[derive(Debug)]
@@ -26,6 +31,8 @@ pub(super) struct SendConnection {
     used_at: Time,
     /// What was acknowledged a round ago.
     mark: i64,
+    /// Those of [`PROBES`] that are left.
+    probes: &'static [Duration],
 }
 
 impl SendConnection {
@@ -39,11 +46,16 @@ impl SendConnection {
             stuck_since: now,
             used_at: now,
             mark: 0,
+            probes: &[],
         }
     }
 
     pub(super) fn has_unacknowledged(&self) -> bool {
         self.window.low() != self.window.received()
+    }
+
+    fn next_probe(&self) -> Option<Time> {
+        self.probes.first().filter(|_| self.has_unacknowledged()).map(|after| self.used_at + *after)
     }
 
     /// Whether the receiver should have acknowledged the last message by now. It does so within a
@@ -88,6 +100,13 @@ impl ReliableUnicast {
         });
         if !tag::is_rgroups(peer) {
             conn.syncs.note(&msg.wire, seqno);
+        } else if msg.headers.get(ProtId::GMS).is_none() {
+            // Membership has its own repetitions, and one message for each member of a large group.
+            conn.probes = &PROBES;
+            let first = cx.now + PROBES[0];
+            if cx.armed(PROBE).is_none_or(|at| at > first) {
+                cx.arm(PROBE, first);
+            }
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Unicast { to: peer, seqno });
@@ -203,13 +222,34 @@ impl ReliableUnicast {
         for (peer, seqno, m) in again {
             self.resend(peer, seqno, m.into(), cx);
         }
+        self.probe(probes, cx);
+        if waiting {
+            self.schedule.tick_later(cx);
+        }
+    }
+
+    /// Tells members the last number of a burst that is over.
+    pub(super) fn probe_tails(&mut self, cx: &mut Cx<'_>) {
+        let mut probes = Vec::new();
+        for (peer, conn) in &mut self.sends {
+            if conn.next_probe().is_some_and(|at| at <= cx.now) {
+                let over = conn.probes.partition_point(|after| conn.used_at + *after <= cx.now);
+                conn.probes = &conn.probes[over..];
+                let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
+                probes.extend(cx.is_member(*peer).then_some((*peer, probe)));
+            }
+        }
+        self.probe(probes, cx);
+        if let Some(next) = self.sends.values().filter_map(SendConnection::next_probe).min() {
+            cx.arm(PROBE, next);
+        }
+    }
+
+    fn probe(&self, probes: Vec<(Uuid, Probe)>, cx: &mut Cx<'_>) {
         for (peer, probe) in probes {
             let mut m = self.control(peer, Flags::NO_FC, UnicastHeader::XmitReq);
             m.body = probe.body();
             cx.send_down(m);
-        }
-        if waiting {
-            self.schedule.tick_later(cx);
         }
     }
 

@@ -1,0 +1,93 @@
+//! The floor of `rtt` and `rsvp`: bare sockets, one thread a process, which waits for readiness and then reads.
+//! Process 0 has a connected socket for each of the others, writes to those that it calls, and reads their answers.
+
+use super::floor::wait;
+use super::load::{Calls, Figures, Order, Report, histogram, recorded};
+use super::machine;
+use super::process::tell;
+use crate::args::{BenchMemberArgs, Transport};
+use socket2::{Domain, Socket, Type};
+use std::io::{self, BufRead, Read, Write};
+use std::iter::{empty, once};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// Runs the process until its parent goes.
+pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {
+    let kind = if a.transport == Transport::Udp { Type::DGRAM } else { Type::STREAM };
+    let own = Socket::new(Domain::IPV4, kind, None)?;
+    own.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
+    if kind == Type::STREAM {
+        own.listen(1)?;
+    }
+    tell(&Report::Ready { at: own.local_addr()?.as_socket() });
+    let mut links = Vec::new();
+    for line in io::stdin().lock().lines() {
+        match serde_json::from_str(&line?)? {
+            Order::Peers { at } if a.index == 0 => {
+                links = at.iter().skip(1).map(|to| dial(kind, *to)).collect::<io::Result<_>>()?;
+            }
+            Order::Peers { .. } => links = vec![accept(kind, &own)?],
+            Order::Call(calls) => tell(&Report::Done(take_part(a.index, calls, &links)?)),
+            Order::Go(_) | Order::Mix(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// The first byte tells the other end who calls.
+fn dial(kind: Type, to: SocketAddr) -> io::Result<Socket> {
+    let mut link = Socket::new(Domain::IPV4, kind, None)?;
+    link.connect(&to.into())?;
+    if kind == Type::STREAM {
+        link.set_tcp_nodelay(true)?;
+    }
+    link.write_all(&[0])?;
+    Ok(link)
+}
+
+fn accept(kind: Type, own: &Socket) -> io::Result<Socket> {
+    let mut link = if kind == Type::STREAM {
+        let (link, _) = own.accept()?;
+        link.set_tcp_nodelay(true)?;
+        link
+    } else {
+        own.connect(&own.peek_sender()?)?;
+        own.try_clone()?
+    };
+    link.read_exact(&mut [0])?;
+    Ok(link)
+}
+
+fn take_part(index: usize, calls: Calls, links: &[Socket]) -> io::Result<Figures> {
+    // A round trip concerns processes 0 and 1 alone.
+    let links = if calls.level.is_some() {
+        links
+    } else {
+        &links[..links.len().min(usize::from(index < 2))]
+    };
+    for link in links {
+        link.set_read_timeout(Some(Duration::from_millis(calls.timeout_ms)))?;
+    }
+    let mut latencies = histogram().ok_or(io::ErrorKind::OutOfMemory)?;
+    let mut message = vec![0; calls.size];
+    let (cpu, began) = (machine::own_us(), Instant::now());
+    for _ in 0..calls.count {
+        let called = Instant::now();
+        for mut link in links.iter().filter(|_| index == 0) {
+            link.write_all(&message)?;
+        }
+        for mut link in links {
+            wait(once(link), empty())?;
+            link.read_exact(&mut message)?;
+            if index > 0 {
+                link.write_all(&message)?;
+            }
+        }
+        if index == 0 {
+            latencies.saturating_record(called.elapsed().as_nanos() as u64);
+        }
+    }
+    let (wall_us, cpu_us) = (began.elapsed().as_micros() as u64, machine::own_us() - cpu);
+    Ok(Figures { wall_us, cpu_us, latency: recorded(&latencies), ..Figures::default() })
+}

@@ -1,0 +1,190 @@
+//! Uniform order: nothing is delivered before every member has it (decision 039; "safe" in Totem and Spread).
+//!
+//! Members tell the sequencer how far they have its stream, once a turn, and it tells all the lowest of these
+//! numbers. Nobody does so until somebody wants it: a member that does speaks first in each view, and the
+//! others follow. What still waits when the view ends is delivered behind [`AppEvent::NotUniform`].
+
+use crate::protocols::reliable::multicast_number;
+use crate::wire::header::Sequencer2Header;
+use crate::wire::{self, Body, Flags, Header, ProtId};
+use crate::{Answer, AppEvent, Batch, Consumed, Cx, DropReason, Query, TimerKey, Uuid, View, tag};
+use alloc::collections::{BTreeMap, VecDeque};
+
+/// Something has come in this turn.
+pub(super) const ADVANCE: TimerKey = TimerKey(2);
+
+/// The kind of header, beside those that SEQUENCER2 has. To the sequencer: "I have"; from it: "all have".
+const HAVE: u8 = 3;
+/// Below every number of a stream.
+const NOTHING: i64 = -1;
+
+/// The number of a view, and how far the stream of its sequencer is had.
+type Reach = (u64, i64);
+
+/// What waits, and who has what.
+#[derive(Debug, Default)]
+pub(super) struct Uniform {
+    wanted: bool,
+    held: VecDeque<Held>,
+    /// What members have told this one, and what sequencers have told all. Either may come before its view.
+    of_members: BTreeMap<Uuid, Reach>,
+    of_sequencers: BTreeMap<Uuid, Reach>,
+    in_view: InView,
+}
+
+#[derive(Debug, Default)]
+struct InView {
+    /// This member has said what it has, and no ordered message has come since.
+    acknowledged: bool,
+    announced: Option<i64>,
+    /// The application was told that nothing is uniform.
+    warned: bool,
+    /// The last multicast of the sequencer that went up outside of the order.
+    passed: i64,
+}
+
+#[derive(Debug)]
+struct Held {
+    batch: Batch,
+    /// Where it begins and ends in the stream; 0 for what is left over from an earlier sequencer.
+    first: i64,
+    last: i64,
+}
+
+impl Uniform {
+    pub(super) fn new(wanted: bool) -> Self {
+        Self { wanted, ..Self::default() }
+    }
+
+    /// Ordered messages go up, now or when all have them.
+    pub(super) fn deliver(&mut self, batch: Batch, cx: &mut Cx<'_>) {
+        if !self.wanted {
+            return cx.deliver_up(batch);
+        }
+        let sequencer = cx.group().members().first();
+        let number = |m: Option<&crate::Message>| {
+            let place = m.and_then(|m| m.numbered(batch.src));
+            place.filter(|(by, _)| Some(by) == sequencer).map_or(0, |(_, n)| n)
+        };
+        let (first, last) = (number(batch.messages().first()), number(batch.messages().last()));
+        self.held.push_back(Held { batch, first, last });
+    }
+
+    /// The stream has gone on, or a view has begun.
+    pub(super) fn stir(&mut self, cx: &mut Cx<'_>) {
+        self.in_view.acknowledged = false;
+        if self.wanted || !self.of_members.is_empty() || !self.of_sequencers.is_empty() {
+            cx.arm(ADVANCE, cx.now);
+        }
+    }
+
+    /// Takes out of a batch what says who has what.
+    pub(super) fn receive(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        let src = batch.src;
+        let known = if batch.multicast { &mut self.of_sequencers } else { &mut self.of_members };
+        batch.retain(|m| {
+            let Some(Header::Sequencer2(Sequencer2Header { kind: HAVE, seqno, .. })) =
+                m.headers.get(ProtId::SEQUENCER2)
+            else {
+                return true;
+            };
+            match m.body.as_bytes().and_then(|b| b[..].try_into().ok()) {
+                Some(view) => {
+                    let reach = (u64::from_be_bytes(view), *seqno);
+                    known.entry(src).and_modify(|r| *r = reach.max(*r)).or_insert(reach);
+                    cx.arm(ADVANCE, cx.now);
+                }
+                None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
+            }
+            cx.settle(Consumed::one(src, m.receipt));
+            false
+        });
+    }
+
+    /// These multicasts of the sequencer go up outside of the order.
+    pub(super) fn passes(&mut self, batch: &Batch) {
+        let numbers = batch.messages().iter().filter_map(|m| multicast_number(m));
+        self.in_view.passed = numbers.fold(self.in_view.passed, i64::max);
+    }
+
+    /// Says what is new, and delivers what all have.
+    pub(super) fn advance(&mut self, view: &View, cx: &mut Cx<'_>) {
+        if !view.members.iter().all(|m| tag::is_rgroups(*m)) {
+            return self.give_up(cx);
+        }
+        let (sequencer, number) = (view.coordinator(), view.id.id);
+        let here = match cx.ask_below(&Query::DeliveredUpTo { of: sequencer, multicast: true }) {
+            Some(Answer::Number(n)) => n,
+            _ => 0,
+        };
+        let everywhere = reach(&self.of_sequencers, sequencer, view);
+        if sequencer == cx.local() {
+            let others = view.members[1..].iter().map(|m| reach(&self.of_members, *m, view));
+            let wanted = self.wanted || others.clone().any(|n| n.is_some());
+            // Its own announcements are in the stream too, and no reason for another one.
+            if !core::mem::replace(&mut self.in_view.acknowledged, true) {
+                self.of_members.insert(sequencer, (number, here));
+            }
+            let all = view.members.iter().map(|m| reach(&self.of_members, *m, view));
+            let lowest = all.min().flatten().unwrap_or(NOTHING);
+            if wanted && self.in_view.announced.replace(lowest) != Some(lowest) {
+                cx.send_down(message(None, (number, lowest)));
+            }
+        } else if (self.wanted || everywhere.is_some())
+            && !core::mem::replace(&mut self.in_view.acknowledged, true)
+        {
+            cx.send_down(message(Some(sequencer), (number, here)));
+        }
+        let safe = self.held.iter().take_while(|h| Some(h.last) <= everywhere).count();
+        self.held.drain(..safe).for_each(|h| cx.deliver_up(h.batch));
+    }
+
+    /// The view ends; `next` follows.
+    pub(super) fn leave_view(&mut self, next: &View, cx: &mut Cx<'_>) {
+        self.give_up(cx);
+        self.in_view = InView::default();
+        for known in [&mut self.of_members, &mut self.of_sequencers] {
+            known.retain(|m, (view, _)| next.contains(*m) && *view >= next.id.id);
+        }
+        self.stir(cx);
+    }
+
+    fn give_up(&mut self, cx: &mut Cx<'_>) {
+        if !self.held.is_empty() && !core::mem::replace(&mut self.in_view.warned, true) {
+            cx.tell(AppEvent::NotUniform);
+        }
+        self.held.drain(..).for_each(|h| cx.deliver_up(h.batch));
+    }
+
+    /// How far the stream has gone up, if something of it waits.
+    pub(super) fn delivered(&self) -> Option<i64> {
+        self.held.iter().find(|h| h.first > 0).map(|h| h.first - 1)
+    }
+
+    /// Whether something has overtaken what waits.
+    pub(super) fn is_overtaken(&self) -> bool {
+        self.delivered().is_some_and(|n| n < self.in_view.passed)
+    }
+
+    /// Whether messages of this sender wait.
+    pub(super) fn holds(&self, of: Uuid) -> bool {
+        self.held.iter().any(|h| h.batch.src == of)
+    }
+
+    /// How many messages wait.
+    pub(super) fn len(&self) -> usize {
+        self.held.iter().map(|h| h.batch.len()).sum()
+    }
+}
+
+fn reach(known: &BTreeMap<Uuid, Reach>, of: Uuid, view: &View) -> Option<i64> {
+    known.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
+}
+
+/// It needs no credit: what waits for it holds all there is.
+fn message(to: Option<Uuid>, (view, seqno): Reach) -> wire::Message {
+    let mut m = wire::Message::multicast(Body::bytes(view.to_be_bytes().to_vec()));
+    m.dest = to.map(Into::into);
+    let header = Header::Sequencer2(Sequencer2Header { kind: HAVE, seqno, count: 0 });
+    m.with_flags(Flags::OOB | Flags::NO_FC).with_header(ProtId::SEQUENCER2, header)
+}

@@ -1,0 +1,188 @@
+//! K6: all changes of a map are those of one map, each at one moment between its beginning and its end, and
+//! at rest every copy in the primary view is that map. For stacks whose minorities refuse.
+//!
+//! A map is in memory only. Where a view goes on of which no member has had the latest copy, it has begun
+//! anew, and from there on only the equality of the copies is judged.
+
+use super::objects::must_succeed;
+use super::{Violation, primary};
+use crate::connections::Life;
+use crate::history::{History, MapEnd, MapFact, What};
+use crate::linear::models::{Map, MapAnswer, MapOp};
+use crate::linear::{self, Call, Verdict};
+use rgroups_core::map::{Change, Replica};
+use rgroups_core::wire::Value;
+use rgroups_core::{Time, ViewId};
+use std::collections::BTreeMap;
+
+type Calls = Vec<Call<MapOp, MapAnswer>>;
+
+/// Checks K6.
+#[must_use]
+pub fn check(h: &History) -> Vec<Violation> {
+    let end =
+        primary::began_anew(h).into_iter().chain(copy_is_gone(h)).min().unwrap_or(Time(u64::MAX));
+    let must_succeed = must_succeed(h);
+    let mut wrong = Vec::new();
+    let mut calls = BTreeMap::new();
+    let mut copies = Vec::new();
+    for (at, life, fact) in facts(h) {
+        match fact {
+            MapFact::Changes(n, change) => {
+                calls.extend(op(change).map(|op| (n, Call { op, begun: at.0, ended: None })))
+            }
+            MapFact::Changed(n, how) => {
+                let Some(call) = calls.get_mut(n) else { continue };
+                match how {
+                    MapEnd::Done(answer) => call.ended = (at < end).then(|| (at.0, had(answer))),
+                    _ if must_succeed(life, Time(call.begun), Time(call.begun)) => {
+                        wrong.push(format!(
+                            "{} could not make change {n}, though all is well",
+                            h.name(life)
+                        ));
+                    }
+                    MapEnd::NotDone => drop(calls.remove(n)),
+                    MapEnd::Unknown => {}
+                }
+            }
+            MapFact::Copy(copy) if must_succeed(life, at, at) => copies.push((at, life, copy)),
+            MapFact::Copy(_) | MapFact::InStep(_) => {}
+        }
+    }
+    if let Some([(_, a, _), (_, b, _)]) = copies.windows(2).find(|pair| pair[0].2 != pair[1].2) {
+        wrong.push(format!("the copies of {} and {} differ at rest", h.name(*a), h.name(*b)));
+    }
+    let mut by_key: BTreeMap<String, Calls> = BTreeMap::new();
+    for call in calls.into_values().filter(|c| c.begun < end.0) {
+        by_key.entry(call.op.key().to_owned()).or_default().push(call);
+    }
+    for (key, mut calls) in by_key {
+        calls.extend(
+            copies.first().filter(|(at, ..)| *at < end).map(|(at, _, copy)| read(copy, &key, *at)),
+        );
+        match linear::check(&Map, &calls) {
+            Verdict::Linearizable => {}
+            Verdict::Not { stuck } => {
+                wrong.push(format!("no order explains the changes of {key}: {stuck}"))
+            }
+            Verdict::Undecided { steps } => {
+                wrong.push(format!("no order for {key} was found in {steps} steps"))
+            }
+        }
+    }
+    wrong.into_iter().map(|text| Violation::new("K6", text)).collect()
+}
+
+fn facts(h: &History) -> impl Iterator<Item = (Time, Life, &MapFact)> {
+    h.facts.iter().filter_map(|f| match &f.what {
+        What::Map(fact) => Some((f.at, f.life?, fact)),
+        _ => None,
+    })
+}
+
+/// When a view went on of which no member had been in step in the view of the last answer, or since.
+#[must_use]
+pub fn copy_is_gone(h: &History) -> Option<Time> {
+    let mut in_step: BTreeMap<Life, ViewId> = BTreeMap::new();
+    let mut answered_in = None;
+    for (at, life, fact) in facts(h) {
+        match fact {
+            MapFact::Changed(_, MapEnd::Done(_)) => {
+                answered_in = answered_in.max(in_step.get(&life).copied())
+            }
+            MapFact::InStep(id) => {
+                let (_, view) = h.views_of(life).into_iter().find(|(_, v)| v.id == *id)?;
+                let latest = view.members.iter().filter_map(|m| in_step.get(&h.life_of(*m)?)).max();
+                if latest.copied() < answered_in && Some(*id) > answered_in {
+                    return Some(at);
+                }
+                in_step.insert(life, *id);
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Of the changes that swarms make.
+fn op(change: &Change) -> Option<MapOp> {
+    match change {
+        Change::Put { key, value } => Some(MapOp::Put(text(key), text(value).into())),
+        Change::PutIfAbsent { key, value } => {
+            Some(MapOp::PutIfAbsent(text(key), text(value).into()))
+        }
+        Change::Remove { key } => Some(MapOp::Remove(text(key))),
+        _ => None,
+    }
+}
+
+fn read(copy: &Replica, key: &str, at: Time) -> Call<MapOp, MapAnswer> {
+    let value = copy.iter().find(|(k, _)| text(k) == key).map_or(&Value::Null, |(_, v)| v);
+    Call { op: MapOp::Get(key.to_owned()), begun: at.0, ended: Some((at.0, had(value))) }
+}
+
+fn had(answer: &Value) -> MapAnswer {
+    MapAnswer::Had((*answer != Value::Null).then(|| text(answer).into()))
+}
+
+fn text(value: &Value) -> String {
+    format!("{value:?}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::made::*;
+    use super::*;
+    use crate::history::Phase;
+    use rgroups_core::{Duration, Primacy, Trace};
+
+    fn put(n: i32) -> Change {
+        Change::Put { key: Value::Int(0), value: Value::Int(n) }
+    }
+
+    fn change(h: &mut History, by: Life, n: i32, end: MapEnd) {
+        push(h, by, What::Map(MapFact::Changes(n as usize, put(n))));
+        push(h, by, What::Map(MapFact::Changed(n as usize, end)));
+    }
+
+    #[test]
+    fn a_change_that_was_answered_and_is_lost_breaks_k6() {
+        let mut h = together();
+        change(&mut h, A, 1, MapEnd::Done(Value::Null));
+        change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
+        assert_eq!(check(&h), []);
+        change(&mut h, C, 3, MapEnd::Done(Value::Int(1)));
+        assert_eq!(names(&check(&h)), ["K6"]);
+    }
+
+    #[test]
+    fn a_change_of_unknown_end_may_show_and_one_that_was_refused_may_not() {
+        for (end, fits) in [(MapEnd::Unknown, true), (MapEnd::NotDone, false)] {
+            let mut h = together();
+            change(&mut h, A, 1, end);
+            change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
+            assert_eq!(check(&h).is_empty(), fits);
+        }
+    }
+
+    #[test]
+    fn at_rest_all_copies_are_what_the_changes_have_made() {
+        for (values, fits) in [([1, 1], true), ([1, 2], false), ([2, 2], false)] {
+            let mut h = together();
+            change(&mut h, A, 1, MapEnd::Done(Value::Null));
+            phase(&mut h, Phase::Converged);
+            for (life, value) in [A, B].into_iter().zip(values) {
+                let (view, lasts) = (ViewId { id: 3, creator: id(A) }, Duration::from_secs(9));
+                push(
+                    &mut h,
+                    life,
+                    What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }),
+                );
+                let mut copy = Replica::default();
+                copy.carry_out(put(value));
+                push(&mut h, life, What::Map(MapFact::Copy(copy)));
+            }
+            assert_eq!(check(&h).is_empty(), fits, "{values:?}");
+        }
+    }
+}
