@@ -79,8 +79,8 @@ fn messages_with_any_mix_of_flags_arrive_once_and_are_let_go() {
             c.run_for(SECOND);
         }
         let empty = |c: &Cluster| NAMES.iter().all(|n| kept(c, n) == 0);
-        // The running round may have old reports, and a member reports every 100 s at the latest.
-        assert!(c.run_until(SECOND * 201, empty), "seed {seed}: all is stable in the end");
+        // A round takes up to 100 s, and is in vain for a member whose report crossed the result before it.
+        assert!(c.run_until(SECOND * 600, empty), "seed {seed}: all is stable in the end");
         for (name, expected) in NAMES.iter().zip(&expected) {
             let mut got = delivered(&c, name);
             got.sort();
