@@ -1,8 +1,8 @@
 //! Total order over whole stacks: the sequencer goes at every point of a burst; and the uniform level.
 
-use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::{Duration, Trace};
 use rgroups_sim::history::{MessageId, What};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
@@ -127,4 +127,16 @@ fn a_state_does_not_claim_what_still_waits_to_be_uniform() {
     c.resume("D");
     c.run_for(SECOND);
     assert_eq!(c.contents("C"), Some(&[m][..]));
+}
+
+#[test]
+fn alone_among_members_of_jgroups_the_tail_of_a_sequencer_is_said_to_be_unknown() {
+    let mut c = Cluster::new(Settings::new(1, plan(false)));
+    c.form(&["A", "B"]);
+    c.start_java("J");
+    c.run_for(5 * SECOND);
+    c.crash("A");
+    assert!(c.run_until(SECOND / 2, |c| c.view("B").is_some_and(|v| v.members.len() == 2)));
+    let mut facts = c.history().facts_of(c.life("B").expect("it runs"));
+    assert!(facts.any(|(_, f)| matches!(f.what, What::Trace(Trace::TailUnknown { .. }))));
 }

@@ -63,7 +63,7 @@ pub(crate) fn versions(peers: &[Peer]) -> Vec<String> {
 
 /// Warnings that members print in a group that does what the tests do, by a part of their text, and
 /// what they mean.
-const KNOWN_WARNINGS: [(&str, &str); 12] = [
+const KNOWN_WARNINGS: [(&str, &str); 13] = [
     ("timed out (after", "a machine that is busy lets a joiner wait, and it asks again"),
     ("is in preview state", "JGroups calls NAKACK4 a preview"),
     ("JGRP000015", "a socket buffer is smaller than JGroups asks for"),
@@ -74,6 +74,7 @@ const KNOWN_WARNINGS: [(&str, &str); 12] = [
     ("different cluster", "the same, of ours"),
     ("RG0308", "a member that is cut off, or dead, is excluded"),
     ("RG0410", "a send waits for a slow receiver"),
+    ("RG0415", "what only JGroups members have got of a dead sequencer cannot be asked for"),
     ("JGRP000041", "the same without the number of messages"),
     ("no physical address", "the physical address of a member that has just gone is not known"),
 ];

@@ -5,7 +5,8 @@
 //! A member that came into the first of the two views from elsewhere than the other, a joiner or one
 //! that a merge brought, is held against it only with what was sent in that view: what is older may
 //! have been delivered there, in part or whole, before. And who was not in the view in which a message
-//! of several fragments was sent may have got only the rest of them, and does not deliver it. In total order
+//! of several fragments was sent, or was apart from its sender since, may have got only the rest of them, and
+//! does not deliver it. In total order
 //! a merge may have a message ordered a second time: who had it before does not lack it. Nor does who was
 //! given it in a state.
 
@@ -145,7 +146,12 @@ fn difference(
         let copies = message.loopback || !c.states && ![a.life, b.life].contains(&message.sender);
         let sent_here = || sent_in.get(m) == Some(&a.view.id);
         let lacks = if a.delivered.contains(m) { b } else { a };
-        let was_there = |view: &ViewId| h.views_of(lacks.life).iter().any(|(_, v)| v.id == *view);
+        let was_there = |view: &ViewId| {
+            let views = h.views_of(lacks.life);
+            let mut since = views.iter().skip_while(|(_, v)| v.id != *view);
+            let parted = |v: &View| v.reunites(h.id(lacks.life), h.id(message.sender));
+            since.next().is_some() && !since.any(|(at, v)| *at <= lacks.since && parted(v))
+        };
         let in_part =
             || message.size as u64 > c.frag_size && !sent_in.get(m).is_some_and(was_there);
         let had_it = || {

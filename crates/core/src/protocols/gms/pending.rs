@@ -102,9 +102,12 @@ impl Gms {
         let local = cx.local();
         let Some(current) = self.view.as_deref() else { return false };
         let stays = |m: &Uuid| *m != local && view.contains(*m);
+        // Alone among members of JGroups there is nobody to ask. But the tail of a sequencer has messages of
+        // those who stay, and that they may be missing has to be said.
+        let ordered = tag::synchronizes(local) && !view.contains(current.coordinator());
         tag::repairs_tails(local)
             && current.members.iter().any(|m| !view.contains(*m))
-            && current.members.iter().any(|m| stays(m) && tag::repairs_tails(*m))
+            && current.members.iter().any(|m| stays(m) && (ordered || tag::repairs_tails(*m)))
     }
 
     /// Takes an accepted view: installs it, now or when the tails are repaired. `from` announced it.

@@ -298,7 +298,9 @@ impl ReliableMulticast {
                 continue;
             }
             let window = &mut frozen.sender.window;
-            if !cut.certain || window.holding(*of, None).exceeds(cut) {
+            // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
+            let ordered = tag::synchronizes(cx.local()) && cx.group().members().first() == Some(of);
+            if !cut.certain || (ordered && run.foreign) || window.holding(*of, None).exceeds(cut) {
                 match run.apart().contains(of) {
                     true => alike = false,
                     false => unknown.push(*of),
