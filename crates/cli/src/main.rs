@@ -81,7 +81,9 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Bench(a) => block_on(bench::run(a, json)),
         // Its callers need each other's company more than a second thread.
         Command::BenchMember(a) if a.peer == args::Peer::Invoker => {
-            run_on(tokio::runtime::Builder::new_current_thread(), bench::process(a))
+            let mut threads = tokio::runtime::Builder::new_multi_thread();
+            threads.worker_threads(1);
+            run_on(threads, bench::process(a))
         }
         Command::BenchMember(a) => block_on(bench::process(a)),
     }

@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// What a process may need beyond what it needed before the transfer.
 const MEMORY: u64 = 64_000_000;
+/// What may stay in buffers on the way until more follows.
+const BUFFERED: u64 = 2_000_000;
 
 fn size() -> u64 {
     let set = std::env::var("RGROUPS_STATE_BYTES").ok();
@@ -51,8 +53,12 @@ impl Drop for Dir {
 
 /// A state in which every eight bytes say where they are, and whose they are.
 fn write(file: &Path, whose: u64) {
-    let mut out = BufWriter::with_capacity(1 << 20, File::create(file).expect("made"));
-    for n in 0..size() / 8 {
+    write_part(File::create(file).expect("made"), whose, size());
+}
+
+fn write_part(to: File, whose: u64, bytes: u64) {
+    let mut out = BufWriter::with_capacity(1 << 20, to);
+    for n in 0..bytes / 8 {
         out.write_all(&(n ^ whose << 56).to_be_bytes()).expect("written");
     }
     out.flush().expect("written");
@@ -168,11 +174,21 @@ fn a_state_over_a_connection_needs_little_memory() {
     needs_little_memory("STATE_SOCK");
 }
 
-/// A is killed when so many hundredths of its state have come; B gives its own.
+/// A pipe that has nobody at its other end yet, and does not end while this is open.
+fn pipe(at: &Path) -> File {
+    let made = std::process::Command::new("mkfifo").arg(at).status();
+    assert!(made.is_ok_and(|s| s.success()), "mkfifo");
+    File::options().read(true).write(true).open(at).expect("made")
+}
+
+/// A is killed when so many hundredths of its state have come; B gives its own. A reads from a pipe that
+/// never gets the end of the state, so it cannot be done before the signal.
 fn killed(protocol: &str, percent: u64) {
     let (net, dir) = (Net::tcp(), Dir::new(&format!("killed-{protocol}-{percent}")));
     let (first, second) = (dir.file("first"), dir.file("second"));
-    write(&first, 1);
+    let _open = pipe(&first);
+    let source = File::options().write(true).open(&first).expect("there");
+    let fed = thread::spawn(move || write_part(source, 1, size() / 100 * percent + BUFFERED));
     write(&second, 2);
     let mut a = put(&net, protocol, "A", &first, &["A"]);
     let _b = put(&net, protocol, "B", &second, &["A", "B"]);
@@ -181,11 +197,10 @@ fn killed(protocol: &str, percent: u64) {
     let part = dir.file("fetched.part");
     let came = || std::fs::metadata(&part).map_or(0, |m| m.len());
     let deadline = Instant::now() + long();
-    while came() < size() / 100 * percent {
+    while came() < size() / 100 * percent || !fed.is_finished() {
         assert!(Instant::now() < deadline, "only {} bytes have come", came());
         thread::sleep(Duration::from_millis(1));
     }
-    a.signal("STOP");
     let had = came();
     a.kill();
     let ended = c.end(long());

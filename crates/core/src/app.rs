@@ -54,6 +54,9 @@ pub enum Command {
     },
     /// The application consumed deliveries.
     Consumed(Vec<Consumed>),
+    /// Of the driver: datagrams found no room in a socket that holds so many bytes. Until the next view
+    /// all senders together are granted no more than that at a time.
+    Overrun(u64),
     /// Ask another member for its state. Answered by [`AppEvent::StateFetched`].
     FetchState(FetchState),
     /// The answer to [`AppEvent::StateRequested`].

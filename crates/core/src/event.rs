@@ -96,6 +96,8 @@ pub enum Event {
     /// Down, from the stack: a call of the own application began to wait (`true`) or none waits
     /// any more (DECISIONS 16).
     CallsPending(bool),
+    /// Down, from the stack: see [`crate::Command::Overrun`].
+    Overrun(u64),
     /// Down, from the entry layer: whoever holds a message of this call that was not admitted yet
     /// takes it back and resolves its token, as expired or as withdrawn.
     Withdraw {
@@ -289,6 +291,8 @@ pub enum Query {
     /// How many more bytes this member may multicast before its own window is full? (reliable
     /// multicast)
     OwnRoom,
+    /// Who puts multicasts in order? (total order; `Answer::Members`)
+    Sequencer,
     /// Does this member join with the view that waits? (membership; `Answer::Held`)
     Joins(Uuid),
     /// Which multicasts have arrived in part? (fragmentation)

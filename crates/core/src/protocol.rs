@@ -4,7 +4,7 @@
 //! running. Whatever it emits through [`Cx`] is processed after it returns: emissions in order, then
 //! the message it let pass, then older work.
 
-use crate::stack::{Copies, Emission, Inner};
+use crate::stack::{Copies, Inner, Work};
 use crate::token::Owner;
 use crate::wire::ProtId;
 use crate::{
@@ -238,13 +238,15 @@ impl Cx<'_> {
 
     /// Sends a message down from below this layer.
     pub fn send_down(&mut self, msg: impl Into<Message>) {
-        self.inner.out.push(Emission::Down(msg.into()));
+        let mut place = self.inner.spare.take().unwrap_or_default();
+        *place = msg.into();
+        self.inner.out.push(Work::Down(self.me, place));
     }
 
     /// Sends a batch up from above this layer.
     pub fn deliver_up(&mut self, batch: Batch) {
         if !batch.is_empty() {
-            self.inner.out.push(Emission::Up(batch));
+            self.inner.out.push(Work::Up(self.me + 1, batch));
         }
     }
 
@@ -252,7 +254,7 @@ impl Cx<'_> {
     /// a batch whose first part changed the group (a batch split at a view).
     pub fn up_again(&mut self, batch: Batch) {
         if !batch.is_empty() {
-            self.inner.out.push(Emission::Again(batch));
+            self.inner.out.push(Work::Up(self.me, batch));
         }
     }
 
@@ -275,14 +277,19 @@ impl Cx<'_> {
         self.inner.loopback.push_back((self.me + 1, Copies::Row(row)));
     }
 
+    /// Sends a row down from below this layer.
+    pub(crate) fn row_down(&mut self, row: Row) {
+        self.inner.out.push(Work::RowDown(self.me, row));
+    }
+
     /// Sends a row up from above this layer.
     pub(crate) fn row_up(&mut self, row: Row) {
-        self.inner.out.push(Emission::RowUp(row));
+        self.inner.out.push(Work::RowUp(self.me + 1, row));
     }
 
     /// Sends an event on its way from this layer.
     pub fn raise(&mut self, dir: Dir, ev: Event) {
-        self.inner.out.push(Emission::Event(dir, ev));
+        self.inner.out.push(Work::Event(self.me + usize::from(dir == Dir::Up), dir, ev));
     }
 
     /// Asks the layers below, nearest first.
@@ -336,7 +343,7 @@ impl Cx<'_> {
                 self.answer_call(token.key, result, how);
             }
             Owner::Layer(layer) => {
-                self.inner.out.push(Emission::Sent(usize::from(layer), token.key, how));
+                self.inner.out.push(Work::Sent(usize::from(layer), token.key, how));
             }
         }
     }
@@ -368,7 +375,7 @@ impl Cx<'_> {
     ) {
         self.inner.app.push_back(AppEvent::StateFetched { op, result });
         let top = self.below.len() + self.above.len();
-        self.inner.out.push(Emission::Sent(top, op.0, Ok(())));
+        self.inner.out.push(Work::Sent(top, op.0, Ok(())));
     }
 
     /// The application learns the result; the entry layer, which keeps the list of calls, that the
@@ -376,7 +383,7 @@ impl Cx<'_> {
     fn answer_call(&mut self, op: u64, result: SendResult, how: Result<(), SendRefusal>) {
         self.inner.app.push_back(AppEvent::Resolved { op: crate::OpId(op), result });
         let top = self.below.len() + self.above.len();
-        self.inner.out.push(Emission::Sent(top, op, how));
+        self.inner.out.push(Work::Sent(top, op, how));
     }
 
     /// A token of this layer: resolving it calls `on_sent` with `key`.
@@ -405,7 +412,7 @@ impl Cx<'_> {
 
     /// Messages were consumed: the layers below this one are told.
     pub fn settle(&mut self, what: Consumed) {
-        self.inner.out.push(Emission::Consumed(what));
+        self.inner.out.push(Work::Consumed(self.me, what));
     }
 
     /// Drops a message on purpose: its token is resolved with `why`, what its receipt owes is

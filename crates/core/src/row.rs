@@ -6,6 +6,7 @@
 use crate::batch::Marks;
 use crate::wire::{self, Body, Flags, Header, Hints, ProtId, header::NakAckHeader};
 use crate::{Batch, Consumed, Delivery, Message, Pool, Receipt, Uuid, app};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -21,6 +22,19 @@ pub struct Row {
     pub payloads: Vec<Bytes>,
     /// Up: in which account the messages were counted.
     pub account: Account,
+    /// What total order has to do with it.
+    pub order: Order,
+}
+
+/// Where a row stands in total order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// It is not ordered, or not yet.
+    None,
+    /// Below SEQUENCER: the sender orders, and every payload is a [`wire::Wrapped`] multicast.
+    Wrapped,
+    /// Above it: the messages came in multicasts of this member, and the numbers are of those.
+    By(Uuid),
 }
 
 /// What the receipts of a row have in common.
@@ -32,6 +46,8 @@ pub struct Account {
     pub epoch: u32,
     /// What a message costs at least.
     pub floor: u64,
+    /// Bytes that were counted with each payload and are no longer part of it.
+    pub wrapping: u32,
     /// Where RSVP counts the messages; 0: nowhere.
     pub place: u32,
 }
@@ -49,11 +65,13 @@ pub enum RowFlow {
 impl Account {
     /// The receipt of a message with this payload.
     #[must_use]
+    #[inline]
     pub fn receipt(&self, payload: &Bytes) -> Receipt {
-        let Account { pool, epoch, floor, place } = *self;
+        let Account { pool, epoch, floor, wrapping, place } = *self;
         let bytes = match pool {
             Pool::Exempt => 0,
-            _ => u32::try_from((payload.len() as u64).max(floor)).unwrap_or(u32::MAX),
+            _ => u32::try_from((payload.len() as u64 + u64::from(wrapping)).max(floor))
+                .unwrap_or(u32::MAX),
         };
         Receipt { pool, epoch, bytes, place, ..Receipt::default() }
     }
@@ -63,7 +81,22 @@ impl Row {
     /// A row to be sent.
     #[must_use]
     pub fn sent(src: Uuid, payloads: Vec<Bytes>) -> Self {
-        Self { src, numbers: None, payloads, account: Account::default() }
+        Self { src, numbers: None, payloads, account: Account::default(), order: Order::None }
+    }
+
+    /// The row of a packet.
+    pub(crate) fn of_packet(start: &wire::RowStart, payloads: Vec<Bytes>) -> Self {
+        let order = if start.wrapped { Order::Wrapped } else { Order::None };
+        Self { numbers: Some((start.prot, start.first)), order, ..Self::sent(start.src, payloads) }
+    }
+
+    /// Whose multicasts its numbers count.
+    #[must_use]
+    pub fn numbered_by(&self) -> Uuid {
+        match self.order {
+            Order::By(sequencer) => sequencer,
+            Order::None | Order::Wrapped => self.src,
+        }
     }
 
     /// How many messages.
@@ -100,7 +133,11 @@ impl Row {
     /// Which layers have headers here.
     #[must_use]
     pub fn marks(&self) -> Marks {
-        self.numbers.map(|(id, _)| Marks::of(id)).unwrap_or_default()
+        let mut marks = self.numbers.map(|(id, _)| Marks::of(id)).unwrap_or_default();
+        if self.order == Order::Wrapped {
+            marks.add(Marks::of(ProtId::SEQUENCER));
+        }
+        marks
     }
 
     /// What its consumption returns.
@@ -115,15 +152,20 @@ impl Row {
 
     /// The messages as they go down, without source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
-        let Row { numbers, payloads, account, .. } = self;
+        let Row { numbers, payloads, account, order, .. } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
             let receipt = account.receipt(&payload);
-            let mut m = wire::Message::multicast(Body::bytes(payload));
+            let mut m = Message { receipt, ..message_of(payload, order == Order::Wrapped).into() };
             if let Some((id, first)) = numbers {
                 let number = first.wrapping_add(i as i64);
-                m.headers.put(id, Header::NakAck(NakAckHeader::Msg(number)));
+                match order {
+                    Order::By(sequencer) => m.ordered = Some(Box::new((sequencer, number))),
+                    Order::None | Order::Wrapped => {
+                        m.headers.put(id, Header::NakAck(NakAckHeader::Msg(number)))
+                    }
+                }
             }
-            Message { receipt, ..Message::from(m) }
+            m
         })
     }
 
@@ -164,6 +206,15 @@ pub(crate) fn take_plain(send: &mut app::Send) -> Option<Bytes> {
         }
         _ => None,
     }
+}
+
+/// The message that a payload in a row stands for, without source and number.
+pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
+    let mut headers = wire::Headers::default();
+    if wrapped && let Some(inner) = wire::Wrapped::read(&payload) {
+        headers.put(ProtId::SEQUENCER, inner.header());
+    }
+    wire::Message { headers, ..wire::Message::multicast(Body::bytes(payload)) }
 }
 
 /// The send that a payload in a row stands for.

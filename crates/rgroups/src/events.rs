@@ -109,6 +109,8 @@ pub struct Events {
 #[derive(Debug)]
 struct Reading {
     from: Uuid,
+    /// Whose multicasts the numbers count.
+    numbered_by: Uuid,
     account: core::row::Account,
     /// That of the last message that was returned.
     number: i64,
@@ -120,8 +122,9 @@ struct Reading {
 impl Reading {
     fn of(row: Row) -> Self {
         let number = row.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
+        let numbered_by = row.numbered_by();
         let Row { src: from, account, payloads, .. } = row;
-        Self { from, account, number, taken: None, payloads: payloads.into_iter() }
+        Self { from, numbered_by, account, number, taken: None, payloads: payloads.into_iter() }
     }
 
     /// What the next message carries. `number` is then its number.
@@ -387,7 +390,7 @@ impl Events {
             let (from, number) = (row.from, row.number);
             self.held_weight += crate::inbox::cost_of(payload.len());
             self.last_awaited = false;
-            if !self.cut.as_ref().is_some_and(|c| c.contains_number(from, number)) {
+            if !self.cut.as_ref().is_some_and(|c| c.contains_number(row.numbered_by, number)) {
                 return Some(Message::received(Address(from), payload));
             }
         }

@@ -7,8 +7,10 @@
 //! not fit submits it as a call and waits for the answer; while anybody waits in a line, everybody
 //! else of that line waits behind, which keeps the order of submission.
 
+mod replies;
 mod request;
 
+pub(crate) use self::replies::{Replies, Reply};
 pub(crate) use self::request::Request;
 
 use crate::Address;
@@ -95,6 +97,8 @@ pub(crate) struct Inbox {
     state: Mutex<State>,
     asleep: AtomicBool,
     waker: Arc<Waker>,
+    /// The way back.
+    pub(crate) replies: Replies,
 }
 
 /// What became of an attempt to send at once.
@@ -139,7 +143,12 @@ impl Inbox {
             unicast: BTreeMap::new(),
             next_op: 1,
         };
-        Self { state: Mutex::new(state), asleep: AtomicBool::new(false), waker }
+        Self {
+            state: Mutex::new(state),
+            asleep: AtomicBool::new(false),
+            waker,
+            replies: Replies::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

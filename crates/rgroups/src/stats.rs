@@ -42,6 +42,8 @@ pub struct Stats {
     pub dropped_over_inbound_limit: u64,
     /// Turns of the driver: an idle member has few.
     pub turns: u64,
+    /// How often the driver waited for its sockets, read from one or wrote to one.
+    pub system_calls: u64,
 }
 
 impl Stats {
@@ -63,6 +65,7 @@ impl Stats {
         out("merges", self.merges);
         out("dropped_over_inbound_limit", self.dropped_over_inbound_limit);
         out("turns", self.turns);
+        out("system_calls", self.system_calls);
     }
 }
 

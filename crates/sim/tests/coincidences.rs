@@ -308,3 +308,51 @@ fn packets_of_another_cluster_arrive_and_are_dropped() {
     c.run_for(MOMENT);
     assert!(dropped(&c) > before);
 }
+
+#[test]
+fn a_joiner_whose_coordinator_dies_before_answering_gets_all_since_the_successor_took_over() {
+    let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
+    c.start("J");
+    lose(&mut c, None, "J", "GMS", "JOIN_RSP");
+    lose(&mut c, Some("J"), "B", "GMS", "JOIN_REQ");
+    until_sizes(&mut c, &["B", "C"], 4);
+    c.crash("A");
+    until_sizes(&mut c, &["B", "C"], 3);
+    let first = cast(&mut c, "C");
+    c.start("K");
+    until_sizes(&mut c, &["K"], 4);
+    let second = cast(&mut c, "K");
+    c.clear_rules();
+    until_sizes(&mut c, &["J"], 4);
+    c.run_for(120 * SECOND);
+    let got = delivered(&c, "J");
+    assert!(got.contains(&first) && got.contains(&second), "{got:?}");
+}
+
+#[test]
+fn what_the_decider_cannot_give_of_a_tail_comes_from_another_survivor() {
+    let mut c = Cluster::new(Settings::new(1, StackPlan::udp()));
+    c.start_with("A", &StackPlan::udp().with("NAKACK2", "retain_limit", "300"));
+    for name in ["B", "C", "D"] {
+        c.run_for(2 * SECOND);
+        c.start(name);
+    }
+    c.run_for(2 * SECOND);
+    c.cut("D", "B");
+    let tail: Vec<MessageId> = (0..8).map(|_| cast(&mut c, "D")).collect();
+    c.crash("D");
+    until_sizes(&mut c, &["B"], 3);
+    assert_eq!(delivered(&c, "B"), tail);
+}
+
+#[test]
+fn who_was_excluded_unawares_does_not_wait_for_a_state_that_it_asked_for_meanwhile() {
+    let mut c = group(1, quick(), &["A", "B", "C"]);
+    c.freeze("C");
+    until_sizes(&mut c, &["A", "B"], 2);
+    c.fetch_state("C", None, 60 * SECOND);
+    c.resume("C");
+    until_sizes(&mut c, &["A", "B"], 3);
+    c.run_for(2 * SECOND);
+    assert!(facts(&c, "C").any(|w| matches!(w, What::StateFetched(_, StateEnded::Given(..)))));
+}

@@ -19,11 +19,29 @@ pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
     if let Some((start, payloads)) = crate::RowStart::decode(&packet) {
         let frame = Frame::decode(packet.clone());
-        let numbered = |m: &Message| m.src == Some(start.src.into()) && m.headers.len() == 2;
+        let numbered = |m: &Message| {
+            m.src == Some(start.src.into()) && m.headers.len() == 2 + usize::from(start.wrapped)
+        };
         let all = frame.as_ref().is_ok_and(|f| f.messages().iter().all(numbered));
         assert!(all, "a row is something else");
         let bodies = frame.iter().flat_map(|f| f.messages()).map(|m| m.body.as_bytes());
         assert!(bodies.eq(payloads.iter().map(Some)), "a row has other payloads");
+        for m in frame.iter().flat_map(|f| f.messages()).filter(|_| start.wrapped) {
+            let bytes = m.body.as_bytes().cloned().unwrap_or_default();
+            let short = crate::Wrapped::read(&bytes).map(|w| {
+                let inner = Message::multicast(crate::Body::bytes(bytes.slice_ref(w.payload)));
+                assert_eq!(m.headers.get(ProtId::SEQUENCER), Some(&w.header()));
+                Message {
+                    src: Some(w.sender.into()),
+                    ..inner.with_header(ProtId::SEQUENCER, w.header())
+                }
+            });
+            assert_eq!(
+                short,
+                Message::from_bytes(bytes).ok(),
+                "a wrapped message is something else"
+            );
+        }
     }
     if let Ok(frame) = Frame::decode(packet) {
         let again = Frame::decode(frame.to_bytes());

@@ -11,6 +11,11 @@ pub struct Headers {
 }
 
 impl Headers {
+    /// With room for so many.
+    pub(crate) fn with_capacity(n: usize) -> Self {
+        Self { list: SmallVec::with_capacity(n) }
+    }
+
     /// The header of protocol `id`.
     #[must_use]
     #[inline]
@@ -41,18 +46,21 @@ impl Headers {
     }
 
     /// All headers in order.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (ProtId, &Header)> {
         self.list.iter().map(|(i, h)| (*i, h))
     }
 
     /// How many there are.
     #[must_use]
+    #[inline]
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
     /// Whether there is none.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

@@ -46,6 +46,7 @@ mod value_codec;
 pub mod version;
 pub mod view;
 pub mod view_digest;
+pub mod wrapped;
 pub mod writer;
 
 pub use address::{Address, IpAddress, Uuid};
@@ -72,4 +73,5 @@ pub use stable_payload::{StablePayload, StablePayloadKind};
 pub use version::Version;
 pub use view::{DeltaView, MergeId, View, ViewId};
 pub use view_digest::{DigestKind, ViewDigest, ViewKind};
+pub use wrapped::Wrapped;
 pub use writer::{Counter, Decode, Encode, Writer};

@@ -71,6 +71,7 @@ impl Body {
 
     /// The message type id that precedes a message with this body.
     #[must_use]
+    #[inline]
     pub fn type_id(&self) -> i16 {
         match self {
             Body::Bytes(_) => 0,
@@ -87,6 +88,7 @@ impl Body {
 
     /// The bytes of a byte payload (types 0 and 1), when there are any.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             Body::Bytes(b) | Body::Nio { bytes: b, .. } => b.as_ref(),
@@ -98,6 +100,7 @@ impl Body {
 impl Message {
     /// A multicast with this body.
     #[must_use]
+    #[inline]
     pub fn multicast(body: Body) -> Self {
         Self { body, ..Self::default() }
     }
@@ -117,6 +120,7 @@ impl Message {
 
     /// With this header, replacing one of the same protocol.
     #[must_use]
+    #[inline]
     pub fn with_header(mut self, id: crate::ProtId, header: crate::Header) -> Self {
         self.headers.put(id, header);
         self
@@ -124,12 +128,14 @@ impl Message {
 
     /// Whether any of `flags` is set.
     #[must_use]
+    #[inline]
     pub fn has(&self, flags: Flags) -> bool {
         self.flags.intersects(flags)
     }
 
     /// Whether this is a message to the whole group.
     #[must_use]
+    #[inline]
     pub fn is_multicast(&self) -> bool {
         self.dest.is_none()
     }

@@ -123,10 +123,7 @@ impl Message {
     #[must_use]
     #[inline]
     pub fn length(&self) -> usize {
-        match &self.body {
-            Body::Bytes(Some(bytes)) => bytes.len(),
-            other => other.length(),
-        }
+        self.body.length()
     }
 
     fn encode_with(&self, addresses: Addresses<'_>, w: &mut impl Writer) {
@@ -195,7 +192,8 @@ impl Decode for Headers {
         if !(0..=MAX_HEADERS).contains(&n) {
             return Err(r.error(WHAT, DecodeErrorKind::TooLong(n as u64)));
         }
-        let mut headers = Headers::default();
+        // The count is a claim: room for those of a call, and for more when they come.
+        let mut headers = Headers::with_capacity(n.min(3) as usize);
         for _ in 0..n {
             let prot = ProtId(r.i16("protocol id")?);
             let magic = r.i16("header class")?;
@@ -212,7 +210,12 @@ impl Decode for Headers {
 impl Body {
     /// The length of the payload as flow control counts it; see [`Message::length`].
     #[must_use]
+    #[inline]
     pub fn length(&self) -> usize {
+        self.as_bytes().map_or_else(|| self.computed_length(), bytes::Bytes::len)
+    }
+
+    fn computed_length(&self) -> usize {
         match self {
             Body::Empty => 0,
             Body::Bytes(b) | Body::Nio { bytes: b, .. } => b.as_ref().map_or(0, |b| b.len()),

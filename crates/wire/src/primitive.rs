@@ -257,9 +257,7 @@ impl Reader {
     }
 
     fn low_bytes(&mut self, n: usize, what: &'static str) -> Decoded<u64> {
-        let mut v = [0u8; 8];
-        v[..n].copy_from_slice(self.take(n, what)?);
-        Ok(u64::from_le_bytes(v))
+        Ok(self.take(n, what)?.iter().rfold(0, |v, b| v << 8 | u64::from(*b)))
     }
 
     /// A pair of numbers.

@@ -46,17 +46,20 @@ impl Reader {
 
     /// Offset of the next byte.
     #[must_use]
+    #[inline]
     pub fn position(&self) -> usize {
         self.pos
     }
 
     /// How many bytes are left.
     #[must_use]
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.buf.len() - self.pos
     }
 
     /// The next `n` bytes, consumed.
+    #[inline]
     pub fn take(&mut self, n: usize, what: &'static str) -> Decoded<&[u8]> {
         if n > self.remaining() {
             return Err(self.error(what, DecodeErrorKind::Short));
@@ -67,6 +70,7 @@ impl Reader {
     }
 
     /// The next `n` bytes as a shared slice, consumed.
+    #[inline]
     pub fn slice(&mut self, n: usize, what: &'static str) -> Decoded<Bytes> {
         if n > self.remaining() {
             return Err(self.error(what, DecodeErrorKind::TooLong(n as u64)));
@@ -100,6 +104,7 @@ impl Reader {
     /// Accounts for `cost` bytes of heap that copy a value which the input holds only once (the
     /// source of a list, copied into each of its messages). Bounded by the length of the input, so
     /// that two bytes cannot stand for a copy of a kilobyte any number of times.
+    #[inline]
     pub fn charge(&mut self, cost: usize, what: &'static str) -> Decoded<()> {
         match self.copies_left.checked_sub(cost) {
             Some(left) => {
@@ -145,44 +150,52 @@ impl Reader {
     }
 
     /// One byte.
+    #[inline]
     pub fn u8(&mut self, what: &'static str) -> Decoded<u8> {
         Ok(self.take(1, what)?[0])
     }
 
     /// A Java boolean: any non-zero byte is true.
+    #[inline]
     pub fn bool(&mut self, what: &'static str) -> Decoded<bool> {
         Ok(self.u8(what)? != 0)
     }
 
     /// Unsigned 16 bits.
+    #[inline]
     pub fn u16(&mut self, what: &'static str) -> Decoded<u16> {
         let b = self.take(2, what)?;
         Ok(u16::from_be_bytes([b[0], b[1]]))
     }
 
     /// Signed 16 bits.
+    #[inline]
     pub fn i16(&mut self, what: &'static str) -> Decoded<i16> {
         Ok(self.u16(what)? as i16)
     }
 
     /// Unsigned 32 bits.
+    #[inline]
     pub fn u32(&mut self, what: &'static str) -> Decoded<u32> {
         let b = self.take(4, what)?;
         Ok(u32::from_be_bytes([b[0], b[1], b[2], b[3]]))
     }
 
     /// Signed 32 bits.
+    #[inline]
     pub fn i32(&mut self, what: &'static str) -> Decoded<i32> {
         Ok(self.u32(what)? as i32)
     }
 
     /// Unsigned 64 bits.
+    #[inline]
     pub fn u64(&mut self, what: &'static str) -> Decoded<u64> {
         let b = self.take(8, what)?;
         Ok(u64::from_be_bytes([b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7]]))
     }
 
     /// Signed 64 bits.
+    #[inline]
     pub fn i64(&mut self, what: &'static str) -> Decoded<i64> {
         Ok(self.u64(what)? as i64)
     }

@@ -7,6 +7,7 @@ use crate::address_codec::{decode_addr, encode_addr};
 use crate::header::NakAckHeader;
 use crate::header::class;
 use crate::primitive::WriteExt;
+use crate::wrapped::{self, Wrapped};
 use crate::{Address, Counter, Header, MAX_MESSAGES, ProtId, Reader, Uuid, Version, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,6 +23,8 @@ pub struct RowStart {
     pub prot: ProtId,
     /// The number of the first message.
     pub first: i64,
+    /// Every payload is a [`Wrapped`] multicast, whose header the message has in front of the others.
+    pub wrapped: bool,
 }
 
 /// The packet flags of a list to the group.
@@ -32,11 +35,16 @@ const HEAD: usize = 12;
 /// Room for that of a message which is not its payload, if the cluster's name is short.
 const LIKELY: usize = 40;
 
-/// The bytes of every message in front of its number.
-fn head(prot: ProtId) -> [u8; HEAD] {
+/// The bytes of every message in front of its headers.
+fn before_headers(wrapped: bool) -> [u8; 7] {
+    [0, 0, 0, 0, 0, 0, 2 + u8::from(wrapped)]
+}
+
+/// The bytes of a header in front of its number.
+fn head(prot: ProtId) -> [u8; 5] {
     let magic = Header::NakAck(NakAckHeader::Msg(0)).magic(prot);
     let ([p0, p1], [m0, m1]) = (prot.0.to_be_bytes(), magic.to_be_bytes());
-    [0, 0, 0, 0, 0, 0, 2, p0, p1, m0, m1, 1]
+    [p0, p1, m0, m1, 1]
 }
 
 /// The bytes between number and payload: the transport's header.
@@ -49,13 +57,6 @@ fn middle(cluster: &[u8]) -> Vec<u8> {
     w
 }
 
-/// How many bytes a number takes.
-fn number_len(n: i64) -> usize {
-    let mut len = Counter::default();
-    len.clong(n);
-    len.0
-}
-
 impl RowStart {
     /// How many bytes of a packet come before the first message.
     #[must_use]
@@ -65,10 +66,20 @@ impl RowStart {
         n.0
     }
 
-    /// How many bytes a message with this number and payload length takes.
+    /// How many bytes a message with this number and payload takes.
     #[must_use]
-    pub fn listed_len(&self, number: i64, payload: usize) -> usize {
-        HEAD + number_len(number) + 7 + self.cluster.len() + 4 + payload
+    #[inline]
+    pub fn listed_len(&self, number: i64, payload: &[u8]) -> usize {
+        let mut len = Counter(HEAD + 7 + self.cluster.len() + 4 + payload.len());
+        len.clong(number);
+        self.encode_order(payload, &mut len);
+        len.0
+    }
+
+    fn encode_order(&self, payload: &[u8], w: &mut impl Writer) {
+        if self.wrapped {
+            wrapped::write_header(Wrapped::read(payload).map_or(0, |inner| inner.seqno), w);
+        }
     }
 
     fn encode_list_start(&self, count: usize, w: &mut impl Writer) {
@@ -86,6 +97,8 @@ impl RowStart {
         let (head, middle) = (head(self.prot), middle(&self.cluster));
         let mut number = self.first;
         for payload in payloads {
+            w.put(&before_headers(self.wrapped));
+            self.encode_order(payload, w);
             w.put(&head);
             w.clong(number);
             w.put(&middle);
@@ -114,13 +127,16 @@ impl RowStart {
         if count == 0 || count > MAX_MESSAGES || count > rest / (HEAD + 12) {
             return None;
         }
-        let prot = ProtId(i16::from_be_bytes(*packet.get(at + 7..)?.first_chunk()?));
+        let wrapped = packet[at..].starts_with(&before_headers(true));
+        let prot = ProtId(i16::from_be_bytes(*order(&packet[at..], wrapped)?.1.first_chunk()?));
+        // Of two headers of one protocol only the first counts.
+        (prot != ProtId::SEQUENCER && prot != ProtId::TP).then_some(())?;
         let (head, middle) = (head(prot), middle(&cluster));
         let mut payloads = Vec::with_capacity(count.min(8 + rest / LIKELY));
         let mut first = None;
         for _ in 0..count {
-            let m = packet[at..].strip_prefix(&head)?;
-            let (number, m) = number(m)?;
+            let (seqno, m) = order(&packet[at..], wrapped)?;
+            let (number, m) = number(m.strip_prefix(&head)?)?;
             let expected = first.get_or_insert(number);
             if number != expected.wrapping_add(payloads.len() as i64) {
                 return None;
@@ -128,7 +144,7 @@ impl RowStart {
             let m = m.strip_prefix(middle.as_slice())?;
             let (len, m) = m.split_first_chunk()?;
             let len = usize::try_from(i32::from_be_bytes(*len)).ok()?;
-            if len == 0 || len > m.len() {
+            if len == 0 || len > m.len() || (wrapped && Wrapped::read(&m[..len])?.seqno != seqno) {
                 return None;
             }
             let begins = packet.len() - m.len();
@@ -136,7 +152,7 @@ impl RowStart {
             payloads.push(packet.slice(begins..at));
         }
         (at == packet.len()).then_some(())?;
-        Some((RowStart { src, cluster, prot, first: first? }, payloads))
+        Some((RowStart { src, cluster, prot, first: first?, wrapped }, payloads))
     }
 }
 
@@ -145,11 +161,21 @@ fn start_of_list() -> [u8; 3] {
     [v0, v1, LIST_TO_GROUP]
 }
 
+/// The number in SEQUENCER's header, if the message is to have one, and its other headers.
+#[inline(always)]
+fn order(m: &[u8], wrapped: bool) -> Option<(i64, &[u8])> {
+    let m = m.strip_prefix(&before_headers(wrapped))?;
+    if wrapped { wrapped::read_header(m) } else { Some((0, m)) }
+}
+
 /// A compressed number, and what follows it.
-fn number(m: &[u8]) -> Option<(i64, &[u8])> {
-    let (n, m) = m.split_first()?;
-    let n = usize::from(*n);
-    let mut v = [0; 8];
-    v.get_mut(..n)?.copy_from_slice(m.get(..n)?);
-    Some((i64::from_le_bytes(v), &m[n..]))
+#[inline]
+pub(crate) fn number(m: &[u8]) -> Option<(i64, &[u8])> {
+    let (n, m) = m.split_first().filter(|(n, _)| **n <= 8)?;
+    let (bytes, rest) = m.split_at_checked(usize::from(*n))?;
+    let value = match m.first_chunk() {
+        Some(eight) if *n < 8 => i64::from_le_bytes(*eight) & ((1 << (8 * n)) - 1),
+        Some(_) | None => bytes.iter().rfold(0, |v, b| v << 8 | i64::from(*b)),
+    };
+    Some((value, rest))
 }

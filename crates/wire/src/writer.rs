@@ -2,7 +2,7 @@
 //! is what the counter says, so sizes and bytes cannot disagree.
 
 use alloc::vec::Vec;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 /// A sink for encoded bytes.
 pub trait Writer {
@@ -49,12 +49,14 @@ pub trait Writer {
 }
 
 impl Writer for BytesMut {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
-        self.put_slice(bytes);
+        self.extend_from_slice(bytes);
     }
 }
 
 impl Writer for Vec<u8> {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
@@ -65,6 +67,7 @@ impl Writer for Vec<u8> {
 pub struct Counter(pub usize);
 
 impl Writer for Counter {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.0 += bytes.len();
     }

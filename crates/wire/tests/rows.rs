@@ -5,14 +5,14 @@ use bytes::{Bytes, BytesMut};
 use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
 use rgroups_wire::{
     Address, Body, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RowStart, Uuid,
-    Version, fuzzing,
+    Version, Wrapped, fuzzing,
 };
 
 const FROM: Uuid = Uuid::new(7 << 32, 7);
 const DEMO: Bytes = Bytes::from_static(b"demo");
 
 fn start(prot: ProtId, first: i64) -> RowStart {
-    RowStart { src: FROM, cluster: DEMO, prot, first }
+    RowStart { src: FROM, cluster: DEMO, prot, first, wrapped: false }
 }
 
 fn payloads(n: usize) -> Vec<Bytes> {
@@ -49,7 +49,7 @@ fn a_row_is_written_as_the_list_of_its_messages_and_read_from_it() {
             row.encode(&payloads(20), &mut written);
             assert_eq!(written, bytes);
             let each = payloads(20).into_iter().zip(first..);
-            let length = each.map(|(p, n)| row.listed_len(n, p.len())).sum::<usize>();
+            let length = each.map(|(p, n)| row.listed_len(n, &p)).sum::<usize>();
             assert_eq!(row.list_start_len() + length, bytes.len());
             assert_eq!(RowStart::decode(&bytes), Some((row, payloads(20))));
             fuzzing::frame(&bytes);
@@ -115,6 +115,36 @@ fn damage_to_a_row_never_makes_it_something_that_a_frame_is_not() {
             let mut damaged = bytes.to_vec();
             damaged[at] ^= 1 << bit;
             fuzzing::frame(&damaged);
+        }
+    }
+}
+
+#[test]
+fn a_row_of_wrapped_messages_is_their_list_and_whatever_is_changed_in_it_is_read_as_a_list_is() {
+    let outer = |(seqno, number)| {
+        let inner = Wrapped { sender: Uuid::new(3, number as u64), seqno, payload: b"ordered" };
+        assert!(inner.encoded_len() <= Wrapped::MOST_BEFORE + inner.payload.len());
+        let plain = message(ProtId::NAKACK2, number, inner.to_bytes());
+        let mut m = Message { headers: Default::default(), ..plain.clone() };
+        m.headers.put(ProtId::SEQUENCER, inner.header());
+        plain.headers.iter().for_each(|(id, h)| m.headers.put(id, h.clone()));
+        (m, inner.to_bytes())
+    };
+    let (messages, payloads): (Vec<_>, Vec<_>) =
+        [0, 255, 256, -1].into_iter().zip(9..).map(outer).unzip();
+    let (bytes, row) = (packet(messages), RowStart { wrapped: true, ..start(ProtId::NAKACK2, 9) });
+    let mut written = BytesMut::new();
+    row.encode(&payloads, &mut written);
+    assert_eq!(written, bytes);
+    let length: usize = payloads.iter().map(|p| row.listed_len(9, p)).sum();
+    assert_eq!(row.list_start_len() + length, bytes.len());
+    assert_eq!(RowStart::decode(&bytes), Some((row, payloads)));
+    for at in 0..bytes.len() {
+        assert_eq!(RowStart::decode(&bytes.slice(..at)), None, "cut at {at}");
+        for flip in [0, 1, 2, 4, 0x80, 0xff] {
+            let mut changed = bytes.to_vec();
+            changed[at] ^= flip;
+            fuzzing::frame(&changed);
         }
     }
 }

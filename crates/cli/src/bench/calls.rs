@@ -95,6 +95,7 @@ async fn round(team: &mut Team, calls: Calls, a: &CallArgs) -> Result<Row, Failu
     }
     let cpu: u64 = done.values().map(|f| f.cpu_us).sum();
     let wall = done.values().map(|f| f.wall_us).max().unwrap_or(0);
+    team.rest().await;
     Ok(Row {
         latency_us: percentiles(done.values().flat_map(|f| &f.latency)),
         calls: calls.count,

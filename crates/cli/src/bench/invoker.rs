@@ -9,9 +9,9 @@ use crate::args::BenchMemberArgs;
 use bytes::Bytes;
 use rgroups::rpc::{CallOptions, Dispatcher};
 use rgroups::{Address, Channel, Flags};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 type Latencies = hdrhistogram::Histogram<u64>;
 
@@ -24,8 +24,8 @@ struct Taken {
 /// Runs the process until its parent goes.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     let (ch, mut events) = builder(a)?.connect(&a.cluster).await.map_err(|e| e.to_string())?;
-    let size = Arc::new(AtomicUsize::new(0));
-    let rpc = dispatcher(&ch, &size);
+    let (value, stored) = watch::channel(Bytes::new());
+    let rpc = dispatcher(&ch, stored);
     let mut orders = orders();
     let members = await_members(a.nodes, &ch, &mut events).await?;
     // Views and messages of no interest must not pile up.
@@ -33,20 +33,16 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
     tell(&Report::Ready { at: None });
     while let Some(order) = orders.recv().await {
         let Order::Mix(mix) = order else { continue };
-        size.store(mix.size, Ordering::Relaxed);
+        value.send_replace(vec![0; mix.size].into());
         tell(&Report::Done(take_part(a.index, mix, &members, &rpc).await?));
     }
     let _ = ch.close().await;
     Ok(())
 }
 
-fn dispatcher(ch: &Channel, size: &Arc<AtomicUsize>) -> Dispatcher {
-    let size = Arc::clone(size);
+fn dispatcher(ch: &Channel, stored: watch::Receiver<Bytes>) -> Dispatcher {
     Dispatcher::builder(ch)
-        .handle_bytes("get", move |_, _key| {
-            let size = size.load(Ordering::Relaxed);
-            async move { Ok(Bytes::from(vec![0; size])) }
-        })
+        .handle_bytes("get", move |_, _key| std::future::ready(Ok(stored.borrow().clone())))
         .handle_bytes("put", |_, _value| async { Ok(Bytes::new()) })
         .on_channel_thread()
         .build()

@@ -135,6 +135,9 @@ pub(super) struct Figures {
     pub(super) blocked_ms: u64,
     /// Turns of the loop of the member.
     pub(super) turns: u64,
+    /// Its waits for sockets, reads and writes.
+    #[serde(default)]
+    pub(super) system_calls: u64,
     /// Datagrams of bare sockets that did not arrive.
     pub(super) lost: u64,
 }

@@ -1,6 +1,7 @@
 //! What the operating system tells: processor time, memory, datagrams that it dropped.
 
 use std::fs;
+use std::time::Duration;
 
 /// `/proc` counts processor time in hundredths of a second.
 const TICK_US: u64 = 10_000;
@@ -12,6 +13,19 @@ pub(super) fn busy_us() -> Option<u64> {
     // user nice system idle iowait irq softirq steal
     let busy = [0, 1, 2, 5, 6].iter().filter_map(|i| fields.get(*i)).sum::<u64>();
     Some(busy * TICK_US)
+}
+
+/// Waits, for five seconds at most, until the machine has nothing to do: after its round a JVM goes on
+/// compiling and collecting, which would count against whoever comes next.
+pub(super) async fn quiet() {
+    const LOOK: Duration = Duration::from_millis(100);
+    for _ in 0..50 {
+        let before = busy_us();
+        tokio::time::sleep(LOOK).await;
+        if busy_us().zip(before).is_none_or(|(now, then)| now - then <= TICK_US) {
+            return;
+        }
+    }
 }
 
 /// Processor time of this process so far, in microseconds.

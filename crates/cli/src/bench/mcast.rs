@@ -129,6 +129,7 @@ async fn take_part(team: &mut Team, round: Round, patience: Duration) -> Result<
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
     let dropped = machine::dropped_by_sockets() - dropped;
+    team.rest().await;
     Ok(Measured { figures: done.into_values().collect(), busy_us: busy, dropped })
 }
 

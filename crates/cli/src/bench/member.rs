@@ -110,6 +110,7 @@ async fn take_part(
         datagrams_sent: now.datagrams_sent - stats.datagrams_sent,
         blocked_ms: (now.blocked_on_credits - stats.blocked_on_credits).as_millis() as u64,
         turns: now.turns - stats.turns,
+        system_calls: now.system_calls - stats.system_calls,
         ..Figures::default()
     })
 }

@@ -35,6 +35,8 @@ struct Row {
     dropped: u64,
     blocked_ms: u64,
     turns: u64,
+    /// For each message received; only ours count them.
+    system_calls: Option<f64>,
 }
 
 /// The percentiles that are shown.
@@ -60,6 +62,7 @@ impl Row {
             dropped: m.dropped + sum(|f| f.lost),
             blocked_ms: most(|f| f.blocked_ms),
             turns: sum(|f| f.turns),
+            system_calls: Some(sum(|f| f.system_calls)).filter(|n| *n > 0).map(each),
         }
     }
 
@@ -73,6 +76,7 @@ impl Row {
             "peak_mb": self.peak_mb, "retransmitted": self.retransmitted,
             "datagrams_sent": self.datagrams_sent, "datagrams_dropped": self.dropped,
             "blocked_ms": self.blocked_ms, "turns": self.turns,
+            "system_calls_per_delivery": self.system_calls,
         })
     }
 

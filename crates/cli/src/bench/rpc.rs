@@ -96,6 +96,7 @@ async fn round(team: &mut Team, a: &RpcArgs, time: Duration) -> Result<Row, Fail
         }
     }
     let busy = machine::busy_us().zip(busy).map(|(now, then)| now - then);
+    team.rest().await;
     Ok(Row::new(&done.into_values().collect::<Vec<_>>(), mix.clients, busy))
 }
 

@@ -106,6 +106,13 @@ impl Team {
         Ok(number)
     }
 
+    /// A round is over: waits until nothing of it is left to do.
+    pub(super) async fn rest(&self) {
+        if self.shape.peer == Peer::Java {
+            super::machine::quiet().await;
+        }
+    }
+
     /// Tells all.
     pub(super) async fn order(&mut self, order: &Order) {
         for process in &mut self.processes {

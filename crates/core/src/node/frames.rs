@@ -25,7 +25,7 @@ impl<'a> Packet<'a> {
         let payloads: usize = match self {
             Packet::Frame(f) => f.messages.iter().map(|m| PER_MESSAGE + payload_of(m)).sum(),
             Packet::Row(r) => {
-                let each = r.start.listed_len(i64::MAX, 0);
+                let each = r.start.listed_len(i64::MAX, &[]) + size_of::<i64>();
                 r.payloads.iter().map(|p| each + p.len()).sum()
             }
         };

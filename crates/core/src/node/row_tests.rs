@@ -3,6 +3,7 @@
 
 use super::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
+use crate::protocols::sequencer::SequencerConfig;
 use crate::row::{send_of, take_plain};
 use crate::testkit::id;
 use crate::wire::{Body, Flags, Message};
@@ -43,7 +44,10 @@ fn at(i: usize) -> SocketAddr {
 
 impl Cluster {
     fn formed(told: Told, loss: u64) -> Self {
-        let plan = StackPlan::in_process();
+        Self::with(&StackPlan::in_process(), told, loss)
+    }
+
+    fn with(plan: &StackPlan, told: Told, loss: u64) -> Self {
         let node = |i: usize| {
             let env = NodeEnv {
                 local: tag::tagged((i as u64 + 1) << 32, 5, plan.capabilities()),
@@ -52,7 +56,7 @@ impl Cluster {
                 seed: i as u64 + 1,
                 tracing: false,
             };
-            Node::new(&plan, env).expect("a valid plan")
+            Node::new(plan, env).expect("a valid plan")
         };
         let mut c = Cluster {
             nodes: (0..MEMBERS).map(node).collect(),
@@ -269,4 +273,54 @@ fn the_messages_of_a_row_have_its_numbers_and_its_account() {
     assert_eq!(numbers, [Some(i64::MAX), Some(i64::MIN)]);
     assert!(batch.messages().iter().all(|m| m.src == Some(id(3).into())));
     assert!(batch.marks().meets(crate::batch::Marks::of(crate::wire::ProtId::NAKACK2)));
+}
+
+#[test]
+fn rows_in_total_order_are_one_order_under_loss_and_return_all_their_credit() {
+    for (uniform, loss) in [(false, 0), (false, 10), (true, 10)] {
+        let plan = StackPlan::in_process()
+            .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
+            .with("FRAG2", "frag_size", "4000")
+            .with("MFC", "max_credits", "50000")
+            .with("UFC", "max_credits", "30000");
+        let mut c = Cluster::with(&plan, Told::InRows, loss);
+        let size = |n: u32| if n % 333 == 7 { 2500 } else { 1 + n as usize % 60 };
+        let payloads: Vec<Bytes> =
+            (0..1000u32).map(|n| n.to_be_bytes().repeat(size(n)).into()).collect();
+        for turn in payloads.chunks(100) {
+            (0..MEMBERS).for_each(|i| c.send(i, turn.iter().cloned().map(send_of).collect()));
+            c.pass(Duration::from_millis(5));
+        }
+        c.pass(Duration::from_secs(20));
+        assert!(c.rows > 20, "{} rows were delivered", c.rows);
+        for (i, node) in c.nodes.iter().enumerate() {
+            assert!(c.delivered[i] == c.delivered[0], "the order at {i}");
+            assert!(c.of(0, i).into_iter().eq(&payloads), "the messages of {i}");
+            node.stack().inspect(&mut |layer, name, n| {
+                let kept = ["unconsumed_bytes", "forward_table_size"].contains(&name);
+                assert!(!kept || n == 0, "{layer}.{name} is {n} at {i}");
+            });
+        }
+    }
+}
+
+#[test]
+fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
+    let mut c = Cluster::formed(Told::InRows, 0);
+    c.nodes[0].submit(c.now, Command::Overrun(900_000));
+    let confined_by = c.nodes[0].stack().local();
+    for turn in 1..=60 {
+        c.send(1, (0..20).map(|_| send_of([7].repeat(10_000).into())).collect());
+        c.pass(Duration::from_millis(1));
+        assert_eq!(c.of(0, 1).len(), turn * 20, "nothing waits");
+        let Some(Answer::Credits(accounts)) =
+            c.nodes[1].stack().ask(&Query::Credits(Pool::Multicast))
+        else {
+            panic!("the stack has flow control")
+        };
+        // By then it has used up what it had before.
+        assert!(
+            turn < 25 || accounts.iter().any(|a| a.peer == confined_by && a.balance <= 300_000)
+        );
+    }
 }

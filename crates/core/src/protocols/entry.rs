@@ -409,7 +409,9 @@ impl Protocol for Entry {
             _ => u64::MAX,
         };
         let cost = row.cost(LEAST_COST);
-        let fits = room.immediate && cost <= room.credit && cost <= own;
+        let leaves = room.immediate && cost <= room.credit;
+        let may_wait = cost <= room.free_bytes && row.len() as u64 <= room.free_messages;
+        let fits = (leaves || may_wait) && cost <= own;
         if room.line_open && fits { RowFlow::Pass } else { RowFlow::Apart }
     }
 
@@ -431,7 +433,10 @@ impl Protocol for Entry {
             }
             Command::TakeState(take) => cx.raise(Dir::Down, Event::TakeState(take)),
             // The stack turns these into events and receipts itself.
-            Command::Connect { .. } | Command::Disconnect | Command::Consumed(_) => {}
+            Command::Connect { .. }
+            | Command::Disconnect
+            | Command::Consumed(_)
+            | Command::Overrun(_) => {}
         }
     }
 

@@ -17,6 +17,9 @@ use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, View, tag};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+/// Members, of whom most calls have few.
+type Few = smallvec::SmallVec<[Uuid; 4]>;
+
 /// Calls that are not over.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
@@ -95,7 +98,7 @@ impl Calls {
         self.last_id += 1;
         let id = self.last_id;
         let (form, targets) = targets(&call, cx);
-        let open: Vec<Uuid> = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
+        let open: Few = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
         let named = targets.len();
         let Call { op, wait, .. } = call;
         let pending =
@@ -137,10 +140,10 @@ impl Calls {
             let excluded = Some(excluded).filter(|e| !e.is_empty());
             return [self.request(id, call, request, None, excluded, cx)].into();
         }
-        let one = |m: &Uuid| (wire::Message::unicast(*m, body.clone()), *m);
-        let messages: Vec<(wire::Message, Uuid)> = open.iter().map(one).collect();
-        let complete = |(m, to)| self.request(id, call, m, Some(to), None, cx);
-        messages.into_iter().map(complete).collect()
+        let one = |(to, body): (&Uuid, Body)| {
+            self.request(id, call, wire::Message::unicast(*to, body), Some(*to), None, cx)
+        };
+        open.iter().zip(core::iter::repeat_n(body, open.len())).map(one).collect()
     }
 
     fn request(
@@ -398,9 +401,9 @@ pub(crate) fn correlator(
 
 /// Who is called, each once, and the form that all who can be called understand.
 fn targets(call: &Call, cx: &Cx<'_>) -> (Form, Vec<Target>) {
-    let mut members: Vec<Uuid> = Vec::new();
+    let mut members = Few::new();
     match &call.to {
-        None => members.extend(cx.group().members()),
+        None => members.extend_from_slice(cx.group().members()),
         Some(to) => to.iter().for_each(|m| {
             if !members.contains(m) {
                 members.push(*m);

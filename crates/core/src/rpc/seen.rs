@@ -6,7 +6,7 @@
 //! that late is not carried out, and its caller learns of it by its deadline.
 
 use crate::{Uuid, View};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// Numbers that are kept of one caller.
@@ -29,16 +29,20 @@ pub(crate) struct Seen {
 struct Numbers {
     /// All up to here count as seen.
     floor: i64,
-    above: BTreeSet<i64>,
+    /// Ascending; nearly all come at its end.
+    above: VecDeque<i64>,
 }
 
 impl Numbers {
     fn first_time(&mut self, number: i64) -> bool {
-        if number <= self.floor || !self.above.insert(number) {
-            return false;
-        }
+        let place = match self.above.back() {
+            Some(last) if *last >= number => self.above.binary_search(&number).err(),
+            Some(_) | None => Some(self.above.len()),
+        };
+        let Some(place) = place.filter(|_| number > self.floor) else { return false };
+        self.above.insert(place, number);
         if self.above.len() > WINDOW
-            && let Some(oldest) = self.above.pop_first()
+            && let Some(oldest) = self.above.pop_front()
         {
             self.floor = oldest;
         }
@@ -55,7 +59,7 @@ impl Seen {
             if floor.is_some() {
                 left.retain(|m| *m != caller);
             }
-            Numbers { floor: floor.unwrap_or(0), above: BTreeSet::new() }
+            Numbers { floor: floor.unwrap_or(0), above: VecDeque::new() }
         });
         numbers.first_time(number)
     }
@@ -66,7 +70,7 @@ impl Seen {
         let left: Vec<Uuid> = self.callers.keys().filter(left).copied().collect();
         for caller in left {
             let Some(numbers) = self.callers.remove(&caller) else { continue };
-            let highest = numbers.above.last().copied().unwrap_or(0).max(numbers.floor);
+            let highest = numbers.above.back().copied().unwrap_or(0).max(numbers.floor);
             self.former.insert(caller, highest);
             self.left.push_back(caller);
         }

@@ -9,7 +9,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use run::{Copies, Emission, Work};
+pub(crate) use run::{Copies, Work};
 
 use awake::Awake;
 
@@ -68,7 +68,9 @@ pub(crate) struct LayerInfo {
 pub(crate) struct Inner {
     pub(crate) group: Group,
     pub(crate) changes: Vec<GroupChange>,
-    pub(crate) out: Vec<Emission>,
+    pub(crate) out: Vec<Work>,
+    /// The place of the last message that went down, for the next one.
+    pub(crate) spare: Option<Box<crate::Message>>,
     pub(crate) loopback: VecDeque<(usize, Copies)>,
     pub(crate) timers: Timers,
     pub(crate) awake: Awake,
@@ -114,6 +116,7 @@ impl Stack {
                 group: Group::new(env.local, env.name, env.physical),
                 changes: Vec::new(),
                 out: Vec::new(),
+                spare: None,
                 loopback: VecDeque::new(),
                 timers: Timers::default(),
                 awake: Awake::default(),
@@ -146,6 +149,7 @@ impl Stack {
                 self.push_event(Dir::Down, Event::Connect);
             }
             Command::Disconnect => self.push_event(Dir::Down, Event::Disconnect),
+            Command::Overrun(bytes) => self.push_event(Dir::Down, Event::Overrun(bytes)),
             Command::Consumed(list) => {
                 let top = self.layers.len();
                 self.work.extend(list.into_iter().rev().map(|c| Work::Consumed(top, c)));
@@ -159,7 +163,7 @@ impl Stack {
             | Command::Call(_)
             | Command::Counter(_)
             | Command::Lock(_)
-            | Command::AnswerRequest { .. }) => self.work.push(Work::Command(cmd)),
+            | Command::AnswerRequest { .. }) => self.enter_command(now, cmd),
         }
         self.run(now);
     }
@@ -175,7 +179,7 @@ impl Stack {
                 Some(payload) => payloads.push(payload),
                 None => {
                     self.send_row(now, core::mem::take(&mut payloads));
-                    self.work.push(Work::Command(Command::Send(send)));
+                    self.enter_command(now, Command::Send(send));
                     self.work_off(now, &mut 0);
                 }
             }
@@ -215,7 +219,7 @@ impl Stack {
             return;
         }
         self.wake(now);
-        self.work.push(Work::Net(ev));
+        self.enter_net(now, ev);
         self.run(now);
     }
 
@@ -285,6 +289,11 @@ impl Stack {
     /// The next thing to tell the application.
     pub fn poll_app(&mut self) -> Option<AppEvent> {
         self.inner.app.pop_front()
+    }
+
+    /// As [`Stack::poll_app`], if the next thing is wanted.
+    pub fn poll_app_if(&mut self, wanted: impl FnOnce(&AppEvent) -> bool) -> Option<AppEvent> {
+        self.inner.app.front().is_some_and(wanted).then(|| self.poll_app())?
     }
 
     /// The next fact, if facts are collected.

@@ -15,18 +15,6 @@ use crate::{
 };
 use alloc::boxed::Box;
 
-/// What a layer emitted.
-#[derive(Debug)]
-pub(crate) enum Emission {
-    Down(Message),
-    Up(Batch),
-    RowUp(Row),
-    Again(Batch),
-    Event(Dir, Event),
-    Sent(usize, u64, Result<(), SendRefusal>),
-    Consumed(Consumed),
-}
-
 /// Copies of our own messages, on their way back.
 #[derive(Debug)]
 pub(crate) enum Copies {
@@ -35,9 +23,10 @@ pub(crate) enum Copies {
 }
 
 /// Something to be done. The number is the layer it comes from (exclusive), or the layer to enter.
+/// It is moved often, so nothing large is in it.
 #[derive(Debug)]
 pub(crate) enum Work {
-    Down(usize, Message),
+    Down(usize, Box<Message>),
     Up(usize, Batch),
     /// A row of the application's, for the top layer.
     Sends(Row),
@@ -47,8 +36,8 @@ pub(crate) enum Work {
     Consumed(usize, Consumed),
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
-    Net(NetEvent),
-    Command(Command),
+    /// A payload of a row that the top layer wants by itself.
+    Send(bytes::Bytes),
     EndTurn(usize),
     Start(usize),
     Stop(usize),
@@ -112,18 +101,19 @@ impl Stack {
             Work::Consumed(from, c) => self.walk_consumed(now, from, c),
             Work::Sent(layer, key, how) => self.enter(now, layer, |p, cx| p.on_sent(key, how, cx)),
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
-            Work::Net(ev) => {
-                let layer = self.net_layer(&ev);
-                self.enter(now, layer, |p, cx| p.on_net(ev, cx));
-            }
-            Work::Command(cmd) => {
-                let top = self.layers.len() - 1;
-                self.enter(now, top, |p, cx| p.on_command(cmd, cx));
-            }
+            Work::Send(payload) => self.enter_command(now, Command::Send(row::send_of(payload))),
             Work::EndTurn(layer) => self.enter(now, layer, |p, cx| p.end_turn(cx)),
             Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
             Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
         }
+    }
+
+    pub(super) fn enter_command(&mut self, now: Time, cmd: Command) {
+        self.enter(now, self.layers.len() - 1, |p, cx| p.on_command(cmd, cx));
+    }
+
+    pub(super) fn enter_net(&mut self, now: Time, ev: NetEvent) {
+        self.enter(now, self.net_layer(&ev), |p, cx| p.on_net(ev, cx));
     }
 
     /// Frames go to the transport; the failure detector's connections and what comes on discovery's
@@ -145,6 +135,7 @@ impl Stack {
     }
 
     /// Runs `f` on a layer, then queues what it emitted.
+    #[inline(always)]
     fn enter(
         &mut self,
         now: Time,
@@ -152,9 +143,10 @@ impl Stack {
         f: impl FnOnce(&mut dyn crate::Protocol, &mut Cx<'_>),
     ) {
         self.call(now, layer, f);
-        self.queue_emissions(layer);
+        self.queue_emissions();
     }
 
+    #[inline(always)]
     fn call<R>(
         &mut self,
         now: Time,
@@ -168,30 +160,26 @@ impl Stack {
         let me: &mut Box<dyn crate::Protocol> = me;
         let mut cx = Cx { now, me: layer, below, above, inner: &mut self.inner };
         let r = f(me.as_mut(), &mut cx);
-        for c in self.inner.changes.drain(..) {
-            self.inner.group.apply(c);
+        if !self.inner.changes.is_empty() {
+            self.apply_changes();
         }
         r
     }
 
-    /// Emissions of `layer` become work, in order, on top of what is older.
-    fn queue_emissions(&mut self, layer: usize) {
-        while let Some(e) = self.inner.out.pop() {
-            self.work.push(match e {
-                Emission::Down(m) => Work::Down(layer, m),
-                Emission::Up(b) => Work::Up(layer + 1, b),
-                Emission::RowUp(r) => Work::RowUp(layer + 1, r),
-                Emission::Again(b) => Work::Up(layer, b),
-                Emission::Event(Dir::Down, ev) => Work::Event(layer, Dir::Down, ev),
-                Emission::Event(Dir::Up, ev) => Work::Event(layer + 1, Dir::Up, ev),
-                Emission::Sent(owner, key, how) => Work::Sent(owner, key, how),
-                Emission::Consumed(c) => Work::Consumed(layer, c),
-            });
+    #[cold]
+    fn apply_changes(&mut self) {
+        self.inner.changes.drain(..).for_each(|c| self.inner.group.apply(c));
+    }
+
+    /// What a layer emitted is done next, in order.
+    fn queue_emissions(&mut self) {
+        while let Some(work) = self.inner.out.pop() {
+            self.work.push(work);
         }
     }
 
     /// `from`: the layer above the first one to visit.
-    fn walk_down(&mut self, now: Time, from: usize, mut msg: Message) {
+    fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
         for layer in (0..from).rev() {
             if !self.info[layer].interests.down.wants(multicast) {
@@ -204,12 +192,13 @@ impl Stack {
                         "{} stopped a message without taking it",
                         self.info[layer].name
                     );
-                    return self.queue_emissions(layer);
+                    self.inner.spare = Some(msg);
+                    return self.queue_emissions();
                 }
                 Flow::Pass if self.inner.out.is_empty() => {}
                 Flow::Pass => {
                     self.work.push(Work::Down(layer, msg));
-                    return self.queue_emissions(layer);
+                    return self.queue_emissions();
                 }
             }
         }
@@ -229,7 +218,7 @@ impl Stack {
             self.call(now, layer, |p, cx| p.up(&mut batch, cx));
             if !self.inner.out.is_empty() {
                 self.work.push(Work::Up(layer + 1, batch));
-                return self.queue_emissions(layer);
+                return self.queue_emissions();
             }
         }
         if batch.is_empty() {
@@ -248,15 +237,14 @@ impl Stack {
         match self.call(now, top, |p, cx| p.row_down(&mut row, cx)) {
             RowFlow::Pass => {
                 self.work.push(Work::RowDown(top, row));
-                self.queue_emissions(top);
+                self.queue_emissions();
             }
             RowFlow::Apart => self.send_apart(row),
         }
     }
 
     pub(super) fn send_apart(&mut self, row: Row) {
-        let sends = row.payloads.into_iter().rev().map(row::send_of);
-        self.work.extend(sends.map(|send| Work::Command(Command::Send(send))));
+        self.work.extend(row.payloads.into_iter().rev().map(Work::Send));
     }
 
     /// `from`: the layer above the first one to visit.
@@ -269,13 +257,13 @@ impl Stack {
                 RowFlow::Apart => {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     let messages = row.into_messages().rev();
-                    return self.work.extend(messages.map(|m| Work::Down(layer + 1, m)));
+                    return self.work.extend(messages.map(|m| Work::Down(layer + 1, Box::new(m))));
                 }
-                RowFlow::Pass if row.is_empty() => return self.queue_emissions(layer),
+                RowFlow::Pass if row.is_empty() => return self.queue_emissions(),
                 RowFlow::Pass if self.inner.out.is_empty() => {}
                 RowFlow::Pass => {
                     self.work.push(Work::RowDown(layer, row));
-                    return self.queue_emissions(layer);
+                    return self.queue_emissions();
                 }
             }
         }
@@ -294,10 +282,11 @@ impl Stack {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     return self.work.push(Work::Up(layer, row.into_batch()));
                 }
+                RowFlow::Pass if row.is_empty() => return self.queue_emissions(),
                 RowFlow::Pass if self.inner.out.is_empty() => {}
                 RowFlow::Pass => {
                     self.work.push(Work::RowUp(layer + 1, row));
-                    return self.queue_emissions(layer);
+                    return self.queue_emissions();
                 }
             }
         }
@@ -327,11 +316,11 @@ impl Stack {
             }
             let flow = self.call(now, layer, |p, cx| p.on_event(dir, &ev, cx));
             if flow == Flow::Stop {
-                return self.queue_emissions(layer);
+                return self.queue_emissions();
             }
             if !self.inner.out.is_empty() {
                 self.work.push(Work::Event(next, dir, ev));
-                return self.queue_emissions(layer);
+                return self.queue_emissions();
             }
         }
     }
@@ -351,7 +340,7 @@ impl Stack {
             self.call(now, layer, |p, cx| p.on_consumed(&c, cx));
             if !self.inner.out.is_empty() {
                 self.work.push(Work::Consumed(layer, c));
-                return self.queue_emissions(layer);
+                return self.queue_emissions();
             }
         }
     }

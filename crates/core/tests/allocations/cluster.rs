@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::wire::{Body, Message};
 use rgroups_core::{AppEvent, Command, Time, app, tag};
 use std::collections::VecDeque;
@@ -27,8 +28,11 @@ struct Member {
 
 impl Cluster {
     /// So many members in one view.
-    pub(crate) fn formed(n: usize) -> Self {
-        let plan = StackPlan::in_process();
+    pub(crate) fn formed(n: usize, total_order: bool) -> Self {
+        let mut plan = StackPlan::in_process();
+        if total_order {
+            plan = plan.insert_below("FRAG2", SequencerConfig::default());
+        }
         let members = (1..=n as u64).map(|i| {
             let at = SocketAddr::from((Ipv4Addr::LOCALHOST, i as u16));
             let env = NodeEnv {

@@ -41,9 +41,9 @@ static COUNTING: Counting = Counting;
 
 /// Four members send so many messages of this size in each turn: allocations per delivery, once
 /// buffers and windows have grown as far as they do.
-fn allocations_per_delivery(size: usize, messages: usize) -> f64 {
+fn allocations_per_delivery(size: usize, messages: usize, total_order: bool) -> f64 {
     const TURNS: usize = 10;
-    let mut cluster = Cluster::formed(4);
+    let mut cluster = Cluster::formed(4, total_order);
     let payload = Bytes::from(vec![7; size]);
     (0..TURNS).for_each(|_| cluster.burst(messages, &payload));
     let (delivered, allocated) = (cluster.delivered(), ALLOCATIONS.get());
@@ -55,12 +55,18 @@ fn allocations_per_delivery(size: usize, messages: usize) -> f64 {
 
 #[test]
 fn a_multicast_of_64_bytes_costs_no_allocation_of_its_own() {
-    let each = allocations_per_delivery(64, 500);
+    let each = allocations_per_delivery(64, 500, false);
     assert!(each < 0.08, "{each:.3} allocations per delivery");
 }
 
 #[test]
 fn a_multicast_of_1000_bytes_costs_no_allocation_of_its_own() {
-    let each = allocations_per_delivery(1000, 500);
+    let each = allocations_per_delivery(1000, 500, false);
     assert!(each < 0.3, "{each:.3} allocations per delivery");
+}
+
+#[test]
+fn a_multicast_in_total_order_costs_no_allocation_of_its_own() {
+    let each = allocations_per_delivery(64, 500, true);
+    assert!(each < 0.15, "{each:.3} allocations per delivery");
 }

@@ -25,6 +25,7 @@ impl Waiting<'_> {
     ) -> Result<SendResult, SendError> {
         let result = answer.await;
         self.answered = true;
+        self.inbox.replies.help();
         // The driver ended without an answer: it was stopped.
         result.map_err(|_| SendError::Closed)
     }

@@ -194,7 +194,8 @@ impl Config {
     }
 
     /// With SEQUENCER, which makes all members deliver all multicasts in the same order, below the
-    /// fragmentation. All members of a cluster need it. A stack that has it stays as it is.
+    /// fragmentation. All members of a cluster need it. `NAKACK2.retain_limit` is doubled, for one member
+    /// then multicasts for all. A stack that has SEQUENCER stays as it is.
     pub fn with_total_order(mut self) -> Result<Self, ConfigError> {
         const ABOVE: &str = "FRAG2";
         if self.plan.find("SEQUENCER").is_some() {
@@ -208,6 +209,9 @@ impl Config {
             )]));
         };
         self.plan = self.plan.insert_below(ABOVE, sequencer);
+        if let Some(ProtocolConfig::Nakack2(c)) = self.plan.find_mut("NAKACK2") {
+            c.retain_limit.0 = c.retain_limit.0.saturating_mul(2);
+        }
         Ok(self)
     }
 

@@ -1,6 +1,6 @@
 //! Calls that wait for the stack's answer.
 
-use crate::inbox::Line;
+use crate::inbox::{Line, Replies, Reply};
 use rgroups_core::{OpId, SendResult};
 use std::collections::{BTreeMap, HashMap};
 use tokio::sync::oneshot;
@@ -15,7 +15,7 @@ struct Call {
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     open: HashMap<OpId, Call>,
-    answers: Vec<(oneshot::Sender<SendResult>, SendResult)>,
+    answers: Vec<Reply>,
     answered: BTreeMap<Line, u32>,
 }
 
@@ -34,8 +34,13 @@ impl Calls {
         let Some(call) = self.open.remove(&op) else { return };
         *self.answered.entry(call.line).or_default() += 1;
         if let Some(reply) = call.reply {
-            self.answers.push((reply, result));
+            self.answer(reply, result);
         }
+    }
+
+    /// As [`Calls::resolve`], of a call that is in no line.
+    pub(crate) fn answer(&mut self, reply: oneshot::Sender<SendResult>, result: SendResult) {
+        self.answers.push((reply, result));
     }
 
     /// Whether anybody waits.
@@ -49,10 +54,7 @@ impl Calls {
     }
 
     /// Tells the callers. After the windows were published, so that those who go on find them.
-    pub(crate) fn reply(&mut self) {
-        for (reply, result) in self.answers.drain(..) {
-            // Whoever no longer waits has withdrawn the call.
-            let _ = reply.send(result);
-        }
+    pub(crate) fn reply(&mut self, replies: &Replies) {
+        replies.send(&mut self.answers);
     }
 }

@@ -145,8 +145,16 @@ impl Member {
         let now = self.shared.clock.now();
 
         let input_left = self.net.receive(&mut self.received);
+        let net = self.net.counters();
+        if net.datagrams_overflowed > self.stats.datagrams_overflowed {
+            self.node.submit(now, Command::Overrun(net.overrun_buffer));
+        }
         for ev in self.received.drain(..) {
             self.node.receive(now, ev);
+        }
+        // What handlers answer at once leaves in this turn.
+        while let Some(ev) = self.node.stack_mut().poll_app_if(is_of_call) {
+            self.tell(now, ev);
         }
         let taken = self.shared.inbox.take(BYTES_PER_TURN, REQUESTS_PER_TURN);
         for request in taken.requests {
@@ -171,7 +179,7 @@ impl Member {
         self.publish(now);
         self.joined();
         self.complain(now);
-        self.calls.reply();
+        self.calls.reply(&self.shared.inbox.replies);
         let items = std::mem::take(&mut self.items);
         if !items.is_empty() {
             self.back.extend(self.shared.outbox.push(items));
@@ -365,9 +373,7 @@ impl Member {
 
     fn resolve(&mut self, op: OpId, result: SendResult) {
         if let Some(reply) = self.remote_calls.remove(&op) {
-            // Whoever no longer waits has withdrawn the call.
-            let _ = reply.send(result);
-            return;
+            return self.calls.answer(reply, result);
         }
         match &result {
             SendResult::Sent | SendResult::Synced(_) => self.stats.msgs_sent += 1,
@@ -479,6 +485,7 @@ impl Member {
         }
         let net = self.net.counters();
         self.stats.turns += 1;
+        self.stats.system_calls = net.system_calls;
         self.stats.bytes_sent = net.bytes_sent;
         self.stats.bytes_received = net.bytes_received;
         self.stats.datagrams_sent = net.datagrams_sent;
@@ -534,6 +541,10 @@ impl Member {
         let (cluster, member) = (self.shared.cluster.as_str(), self.name());
         tracing::debug!(cluster, member, ?how, "ended");
     }
+}
+
+fn is_of_call(ev: &AppEvent) -> bool {
+    matches!(ev, AppEvent::Requested(_) | AppEvent::Resolved { result: SendResult::Called(_), .. })
 }
 
 /// Whatever happens to a driver, nobody waits for it in vain.

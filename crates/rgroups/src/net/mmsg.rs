@@ -33,17 +33,17 @@ pub(crate) struct Received {
 /// Buffers that are received into.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    buffers: Vec<BytesMut>,
+    buffers: Box<[BytesMut; BATCH / 4]>,
 }
 
 impl Slots {
     /// Allocates nothing yet.
     pub(crate) fn new() -> Self {
-        Self { buffers: (0..BATCH / 4).map(|_| BytesMut::new()).collect() }
+        Self { buffers: Box::default() }
     }
 
     fn prepare(&mut self) {
-        for b in &mut self.buffers {
+        for b in self.buffers.iter_mut() {
             if b.capacity() < SLOT {
                 *b = BytesMut::with_capacity(SLOT);
             }
@@ -190,27 +190,23 @@ mod imp {
     ) -> io::Result<Received> {
         slots.prepare();
         let n = slots.buffers.len();
-        let mut names: Vec<SockAddrStorage> = (0..n).map(|_| SockAddrStorage::zeroed()).collect();
-        let mut parts: Vec<libc::iovec> = slots
-            .buffers
-            .iter_mut()
-            .map(|b| {
-                let room: &mut [MaybeUninit<u8>] = b.spare_capacity_mut();
-                libc::iovec { iov_base: room.as_mut_ptr().cast(), iov_len: room.len() }
-            })
-            .collect();
-        let mut headers: Vec<libc::mmsghdr> = Vec::with_capacity(n);
+        let mut names: [_; BATCH / 4] = std::array::from_fn(|_| SockAddrStorage::zeroed());
+        let mut parts = slots.buffers.each_mut().map(|b| {
+            let room: &mut [MaybeUninit<u8>] = b.spare_capacity_mut();
+            libc::iovec { iov_base: room.as_mut_ptr().cast(), iov_len: room.len() }
+        });
+        // SAFETY: all-zero is a valid value of these plain C structures.
+        let mut headers: [libc::mmsghdr; BATCH / 4] = unsafe { std::mem::zeroed() };
         let mut controls = [[Control::empty(); 2]; BATCH / 4];
-        for ((name, part), control) in names.iter_mut().zip(&mut parts).zip(&mut controls) {
-            // SAFETY: all-zero is a valid value of this plain C structure.
-            let mut h: libc::mmsghdr = unsafe { std::mem::zeroed() };
+        for (((name, part), control), h) in
+            names.iter_mut().zip(&mut parts).zip(&mut controls).zip(&mut headers)
+        {
             h.msg_hdr.msg_namelen = name.size_of();
             h.msg_hdr.msg_name = std::ptr::from_mut(name).cast();
             h.msg_hdr.msg_controllen = size_of_val(control) as _;
             h.msg_hdr.msg_control = control.as_mut_ptr().cast();
             h.msg_hdr.msg_iov = part;
             h.msg_hdr.msg_iovlen = 1;
-            headers.push(h);
         }
         // SAFETY: the kernel writes into `names`, `controls` and the spare capacity of the
         // buffers, each within the length given; all outlive the call.

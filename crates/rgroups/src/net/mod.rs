@@ -43,6 +43,10 @@ pub(crate) struct NetCounters {
     pub(crate) datagrams_dropped: u64,
     /// Datagrams that arrived and found no room in a socket of this member (Linux).
     pub(crate) datagrams_overflowed: u64,
+    /// Payload bytes that the socket holds where that last happened.
+    pub(crate) overrun_buffer: u64,
+    /// Waits for readiness, reads and writes.
+    pub(crate) system_calls: u64,
     /// System calls that failed in a way that the loop survived.
     pub(crate) errors: u64,
 }
@@ -208,6 +212,7 @@ impl Net {
                 Some(t.map_or(until, |t| t.min(until)))
             }
         };
+        self.counters.system_calls += 1;
         // EINTR and the like: an empty turn follows, and then the next wait.
         if self.poll.poll(&mut self.events, timeout).is_err() {
             self.counters.errors += 1;

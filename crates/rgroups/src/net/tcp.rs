@@ -253,6 +253,7 @@ impl Streams {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             let muted = matches!(conn.phase, Phase::Muted { .. } | Phase::Draining { .. })
                 || conn.peer.is_some_and(|p| faults.blocks_stream(p));
+            counters.system_calls += 1;
             match conn.read(&mut self.chunk) {
                 Read::Bytes(bytes) => {
                     counters.bytes_received += bytes.len() as u64;
@@ -424,7 +425,7 @@ impl Streams {
     pub(crate) fn flush(&mut self, counters: &mut NetCounters) {
         for id in std::mem::take(&mut self.dirty) {
             let Some(conn) = self.conns.get_mut(&id) else { continue };
-            match conn.flush() {
+            match conn.flush(&mut counters.system_calls) {
                 Ok(n) => {
                     counters.bytes_sent += n as u64;
                     if conn.may_write() {

@@ -108,7 +108,7 @@ impl Conn {
     }
 
     /// Writes what the kernel takes. `Ok` tells how much.
-    pub(crate) fn flush(&mut self) -> io::Result<usize> {
+    pub(crate) fn flush(&mut self, system_calls: &mut u64) -> io::Result<usize> {
         let Some(stream) = self.stream.as_mut() else { return Ok(0) };
         match self.phase {
             Phase::Open | Phase::Draining { .. } => {}
@@ -125,6 +125,7 @@ impl Conn {
             for (slice, bytes) in slices.iter_mut().zip(&self.queue) {
                 *slice = IoSlice::new(bytes);
             }
+            *system_calls += 1;
             match stream.write_vectored(&slices[..n]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(n) => {

@@ -162,6 +162,7 @@ impl Udp {
         let mut done = 0;
         let mut retried = false;
         while done < self.queue.len() && self.output != Output::Congested {
+            counters.system_calls += 1;
             match mmsg::send(&self.unicast.socket, &self.queue[done..], self.unicast.joins) {
                 Ok(n) => {
                     let sent: usize = self.queue[done..done + n].iter().map(|(_, b)| b.len()).sum();
@@ -213,6 +214,15 @@ impl Udp {
 }
 
 impl Half {
+    /// The kernel has had no room for so many datagrams by now.
+    fn overrun(&mut self, overflowed: u32, counters: &mut NetCounters) {
+        counters.datagrams_overflowed += u64::from(overflowed.wrapping_sub(self.overflowed));
+        self.overflowed = overflowed;
+        // It counts its own overhead too: about 2,300 bytes for a datagram of 1,400.
+        let size = socket2::SockRef::from(&self.socket).recv_buffer_size();
+        counters.overrun_buffer = size.map_or(u64::MAX, |n| n as u64 * 3 / 5);
+    }
+
     fn receive(
         &mut self,
         slots: &mut Slots,
@@ -224,6 +234,7 @@ impl Half {
             if !self.readable {
                 return;
             }
+            counters.system_calls += 1;
             let received = mmsg::receive(&self.socket, slots, |from, bytes| {
                 counters.datagrams_received += 1;
                 counters.bytes_received += bytes.len() as u64;
@@ -235,9 +246,9 @@ impl Half {
                 Ok(Received { slots, overflowed }) => {
                     // Fewer than asked for: the kernel has no more, and tells us when it has.
                     self.readable = slots == BATCH / 4;
-                    let now = overflowed.unwrap_or(self.overflowed);
-                    counters.datagrams_overflowed += u64::from(now.wrapping_sub(self.overflowed));
-                    self.overflowed = now;
+                    if let Some(now) = overflowed.filter(|n| *n != self.overflowed) {
+                        self.overrun(now, counters);
+                    }
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}

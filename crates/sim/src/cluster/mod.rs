@@ -189,6 +189,8 @@ pub struct Cluster {
     busy: u64,
     /// Bytes in every state that mean nothing.
     padding: usize,
+    /// Calls for states so far.
+    fetches: u64,
     /// Uses of objects that members share.
     uses: u64,
     /// For how long locks that are asked for will be held.
@@ -224,6 +226,7 @@ impl Cluster {
             halted: false,
             busy: 0,
             padding: 0,
+            fetches: 0,
             uses: 0,
             holds: BTreeMap::new(),
             settings,

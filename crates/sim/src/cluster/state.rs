@@ -80,7 +80,8 @@ impl Cluster {
     }
 
     pub(super) fn ask_for_state(&mut self, life: Life, from: Option<Uuid>, within: Duration) {
-        let op = OpId(FETCHES + self.history.facts.len() as u64);
+        self.fetches += 1;
+        let op = OpId(FETCHES + self.fetches);
         let call = FetchState { op, from, timeout: within };
         if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             p.commands.push_back(Command::FetchState(call));

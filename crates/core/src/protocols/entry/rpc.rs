@@ -5,6 +5,7 @@ use crate::rpc::{Call, CallAnswer, MAX_CALLS};
 use crate::wire::header::CorrelatorKind;
 use crate::wire::{Header, ProtId};
 use crate::{Batch, Consumed, Cx, Dir, Event, OpId, Primacy, SendRefusal, TimerKey};
+use alloc::vec::Vec;
 
 impl Entry {
     /// The requests enter the lines of all other messages, so that they keep their order.
@@ -70,6 +71,7 @@ impl Entry {
     /// Requests and answers go no further: they are consumed here, as nobody has to read them.
     pub(super) fn take_calls(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let from = batch.src;
+        let mut owed: Vec<Consumed> = Vec::new();
         batch.retain(|m| {
             let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
                 // Other correlators belong to the application.
@@ -88,8 +90,12 @@ impl Entry {
                     self.remote_calls.arrived(from, &header, &m.body, cx);
                 }
             }
-            cx.settle(Consumed::one(from, m.receipt));
+            let one = Consumed::one(from, m.receipt);
+            if !owed.iter_mut().rev().take(2).any(|sum| sum.absorb(&one)) {
+                owed.push(one);
+            }
             false
         });
+        owed.into_iter().for_each(|sum| cx.settle(sum));
     }
 }

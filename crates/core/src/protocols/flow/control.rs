@@ -165,6 +165,7 @@ impl Protocol for FlowControl {
                 }
             }
             (Dir::Down, Event::CallsPending(true)) => self.overdraw_all(cx),
+            (Dir::Down, Event::Overrun(bytes)) => self.share_out(*bytes, cx.local()),
             (Dir::Down, Event::Withdraw { op, expired }) => self.withdraw(*op, *expired, cx),
             _ => {}
         }

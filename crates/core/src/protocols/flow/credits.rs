@@ -63,16 +63,18 @@ impl Account {
                 overdraft: 0,
                 pending: None,
                 learned: None,
+                share: None,
                 last_grant: None,
                 grants: Transit::Arrived,
             },
         }
     }
 
-    /// The account lives on in a new view: what requests have taught is forgotten.
+    /// The account lives on in a new view: what requests and overruns have taught is forgotten.
     pub(super) fn enter_view(&mut self) {
         self.out.eager = false;
         self.inc.learned = None;
+        self.inc.share = None;
     }
 
     /// What a message with this much payload costs.
@@ -170,9 +172,18 @@ pub(super) struct Incoming {
     pending: Option<PendingRequest>,
     /// A lower threshold that a request has taught.
     learned: Option<u64>,
+    share: Option<Share>,
     last_grant: Option<Time>,
     /// Whether the peer has what was granted.
     pub(super) grants: Transit,
+}
+
+/// The part of a socket's buffer that one sender may fill (decision 046).
+#[derive(Clone, Copy, Debug)]
+struct Share {
+    bytes: u64,
+    /// The rest of its credit. That stays here, unconsumed or ungranted, unless it is asked for.
+    withheld: u64,
 }
 
 /// A credit request that is not answered in full.
@@ -270,9 +281,31 @@ impl Incoming {
         let wanted = match self.pending {
             Some(p) if p.answered => p.remaining.min(self.threshold(terms)),
             Some(_) => 1,
+            None if self.share.is_some() => return self.refill_share(now, terms),
             None => self.threshold(terms),
         };
         (self.ungranted >= wanted).then(|| self.grant(0, now))
+    }
+
+    /// From now on the peer is to have no more than so many bytes as credit and on their way.
+    pub(super) fn confine(&mut self, bytes: u64, terms: &Terms) {
+        self.share = terms.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld });
+    }
+
+    /// What to grant now that the socket has room again, if the peer is confined.
+    pub(super) fn refill_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
+        let wanted = (self.share?.bytes / 2).min(self.threshold(terms));
+        (self.grantable() >= wanted).then(|| self.grant(0, now))
+    }
+
+    /// How much of what is consumed may be granted. Who asks may have less credit than we think, or a
+    /// message that is larger than its share.
+    fn grantable(&self) -> u64 {
+        let Some(share) = self.share else { return self.ungranted };
+        let room =
+            (self.unconsumed + self.ungranted).saturating_sub(self.overdraft + share.withheld);
+        let asked = self.pending.map_or(0, |p| p.remaining.max(share.bytes / 2));
+        self.ungranted.min(room.max(asked))
     }
 
     /// The peer asked for `amount`; the answer is what to grant now, if anything.
@@ -355,8 +388,9 @@ impl Incoming {
 
     fn grant(&mut self, ahead: u64, now: Time) -> u64 {
         self.last_grant = Some(now);
-        let amount = self.ungranted + ahead;
-        self.ungranted = 0;
+        let consumed = self.grantable();
+        self.ungranted -= consumed;
+        let amount = consumed + ahead;
         self.pending = self.pending.and_then(|p| {
             let remaining = p.remaining.saturating_sub(amount);
             (remaining > 0).then_some(PendingRequest {

@@ -451,3 +451,26 @@ fn costs_have_a_floor_between_members_of_this_toolkit() {
     assert_eq!(costs(true), [128, 128, 128, 129]);
     assert_eq!(costs(false), [0, 1, 128, 129]);
 }
+
+#[test]
+fn a_confined_sender_never_has_more_than_its_share_and_never_has_to_ask() {
+    let (mut a, share) = (account(), TERMS.max / 10);
+    a.inc.confine(share, &TERMS);
+    for n in 0..1000 {
+        a.out.spend(share / 5);
+        a.inc.arrived(share / 5);
+        let for_room = a.inc.refill_share(Time::ZERO, &TERMS);
+        // The reader takes four shares at a time.
+        let read = if n % 20 == 19 { a.inc.unconsumed() } else { 0 };
+        for grant in for_room.into_iter().chain(a.inc.consumed(read, Time::ZERO, &TERMS)) {
+            a.out.credit(grant, &TERMS);
+            assert!(a.out.balance() <= share);
+        }
+        assert_eq!(a.out.balance() + a.inc.unconsumed() + a.inc.ungranted(), TERMS.max);
+    }
+    assert_eq!(ask(&mut a, 3 * share), Some(3 * share), "a large message gets what it needs");
+    assert_eq!(ask(&mut a, 1), Some(share / 2));
+    a.enter_view();
+    let rest = a.inc.ungranted();
+    assert_eq!(ask(&mut a, 1), Some(rest));
+}

@@ -11,6 +11,9 @@ use crate::{
 };
 use alloc::vec::Vec;
 
+/// No share of a socket is smaller: half of it is granted at a time, which is enough for a fragment.
+const LEAST_SHARE: u64 = 128_000;
+
 impl FlowControl {
     pub(super) fn take_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if batch.marks().meets(Marks::of(self.id)) {
@@ -54,8 +57,26 @@ impl FlowControl {
                 self.pump(self.line_of(src), cx);
             }
         }
+        self.counted(src, cx);
+    }
+
+    /// Something of `src` has arrived, which may be a reason to grant before it is consumed.
+    pub(super) fn counted(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        let account = self.accounts.get_mut(&src);
+        let grant = account.and_then(|a| a.inc.refill_share(cx.now, &self.settings.terms));
+        self.grant(src, grant, cx);
         if cx.group().calls_pending {
             self.overdraw(src, cx);
+        }
+    }
+
+    /// A socket that holds so many bytes was overrun. Own multicasts come to it too. Members of JGroups
+    /// keep all their credit: they would wait for `max_block_time` before they ask.
+    pub(super) fn share_out(&mut self, bytes: u64, local: Uuid) {
+        let share = (bytes / self.accounts.len().max(1) as u64).max(LEAST_SHARE);
+        for (_, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local && tag::is_rgroups(**m))
+        {
+            a.inc.confine(share, &self.settings.terms);
         }
     }
 
@@ -81,7 +102,7 @@ impl FlowControl {
         }
     }
 
-    pub(super) fn overdraw(&mut self, m: Uuid, cx: &mut Cx<'_>) {
+    fn overdraw(&mut self, m: Uuid, cx: &mut Cx<'_>) {
         let Some(a) = self.accounts.get_mut(&m) else { return };
         let grant = a.inc.overdraw_pending(cx.now, &self.settings.terms);
         if self.grant(m, grant, cx) {

@@ -34,8 +34,6 @@ impl FlowControl {
         let floor = account.cost(0);
         account.inc.arrived(row.cost(floor));
         row.account = row::Account { pool: self.pool, epoch: account.epoch, floor, ..row.account };
-        if cx.group().calls_pending {
-            self.overdraw(row.src, cx);
-        }
+        self.counted(row.src, cx);
     }
 }

@@ -73,7 +73,7 @@ impl Gms {
         let unanswered = core::mem::take(&mut self.unanswered);
         for m in unanswered.into_iter().filter(|m| view.contains(*m)) {
             if let Some(start) = &self.start {
-                self.welcomes.insert(m, start.clone());
+                self.welcomes.insert(m, Arc::new(start.clone()));
             }
             self.welcome_again(m, cx);
         }
@@ -93,8 +93,9 @@ impl Gms {
             None => self.digest_for(&view, &[], cx),
         };
         if let (Some(digest), Some(first)) = (&mut digest, self.welcomes.get(&joiner)) {
-            for (m, pair) in first.iter().filter(|(m, _)| view.contains(*m)) {
-                digest.set(m, pair);
+            // Who is not in it has joined since, and everything of theirs belongs to the joiner.
+            for m in view.members.iter().copied() {
+                digest.set(m, first.get(m).unwrap_or_default());
             }
         }
         let answer = digest.and_then(|d| payload::join_response(joiner, &view, &d, Flags::OOB));
@@ -136,10 +137,18 @@ impl Gms {
         // Before the view is multicast: it uses the coordinator's next number, and the joiner must
         // still receive it (WIRE 17.4).
         let together = is_synchronous(&view);
-        let digest = match next.joiners.is_empty() || together {
-            true => None,
-            false => self.digest_for(&view, &next.joiners, cx),
-        };
+        let takes_over = base.coordinator() != local;
+        let needed = !together && (takes_over || !next.joiners.is_empty());
+        let digest =
+            needed.then(|| self.digest_for(&view, &next.joiners, cx)).flatten().map(Arc::new);
+        // Where all install the view together, where it begins is known when they do.
+        if let Some(digest) = &digest {
+            // A successor cannot know whom the former coordinator has let in and not answered.
+            let may_ask = if takes_over { &view.members[1..] } else { &[] };
+            for m in may_ask.iter().chain(&next.joiners) {
+                self.welcomes.insert(*m, Arc::clone(digest));
+            }
+        }
         for m in &next.leavers {
             cx.send_down(payload::leave_response(*m));
         }
@@ -155,10 +164,6 @@ impl Gms {
             self.full_view_sent = true;
         }
         for joiner in &next.joiners {
-            // Where all install the view together, where it begins is known when they do.
-            if let Some(digest) = &digest {
-                self.welcomes.insert(*joiner, digest.clone());
-            }
             if waits {
                 self.unanswered.insert(*joiner);
                 continue;

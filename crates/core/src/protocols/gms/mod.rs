@@ -150,7 +150,7 @@ pub struct Gms {
     /// Acknowledgements of the view that this member announced last.
     acks: Option<AckRound>,
     /// As coordinator: the digests that joiners were given, until they acknowledge a view.
-    welcomes: BTreeMap<Uuid, Digest>,
+    welcomes: BTreeMap<Uuid, Arc<Digest>>,
     /// With view synchrony: where the installed view began, for those who join late.
     start: Option<Digest>,
     /// Joiners of a view of ours that waits: they are answered when it is installed.

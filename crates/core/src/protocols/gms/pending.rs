@@ -13,7 +13,7 @@ use super::payload;
 use super::synchrony::is_synchronous;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, Dir, Event, Message, Uuid, View, ViewId, tag};
+use crate::{Batch, Cx, Dir, Event, Message, Query, Uuid, View, ViewId, tag};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -104,7 +104,8 @@ impl Gms {
         let stays = |m: &Uuid| *m != local && view.contains(*m);
         // Alone among members of JGroups there is nobody to ask. But the tail of a sequencer has messages of
         // those who stay, and that they may be missing has to be said.
-        let ordered = tag::synchronizes(local) && !view.contains(current.coordinator());
+        let ordered =
+            cx.ask_above(&Query::Sequencer).is_some() && !view.contains(current.coordinator());
         tag::repairs_tails(local)
             && current.members.iter().any(|m| !view.contains(*m))
             && current.members.iter().any(|m| stays(m) && (ordered || tag::repairs_tails(*m)))

@@ -42,6 +42,8 @@ pub(crate) struct RequestLimits {
 pub(crate) struct Gaps {
     list: VecDeque<Gap>,
     reordering: Duration,
+    /// Gaps in a row that closed only when asked for. Each round begins anew, for a request may be too early.
+    losses: u32,
     /// Somebody waits for what is missing.
     hurried: bool,
     /// How long answers take, on average; `None` before the first.
@@ -49,6 +51,10 @@ pub(crate) struct Gaps {
     /// When the lowest missing number last came: the rest of that answer may be on its way.
     moved: Time,
 }
+
+/// After so many gaps of which none closed by itself, they are asked for so many times sooner.
+const LOSSY: u32 = 4;
+const SOONER: u32 = 5;
 
 /// After so many requests a range is left to the rounds.
 const MOST_EARLY: u32 = 6;
@@ -84,6 +90,7 @@ impl Gaps {
                 self.list.insert(at + 1, rest);
             }
         }
+        self.losses = asked.map_or(0, |_| self.losses.saturating_add(u32::from(from == to)));
         match asked {
             None => self.reordering = self.reordering.max(now.since(since) * 3),
             Some(asked) => {
@@ -130,6 +137,7 @@ impl Gaps {
 
     /// When a gap is to be asked for ahead of the rounds.
     fn schedule(&self, delay: Duration) -> impl Fn(&Gap) -> Option<Time> + use<> {
+        let delay = if self.losses >= LOSSY { delay / SOONER } else { delay };
         let (patience, moved) = (self.patience(delay), self.moved);
         let pause = self.answers_take.map(|t| (t * 2).max(delay).max(self.reordering));
         move |gap| match gap.asked {
@@ -165,6 +173,7 @@ impl Gaps {
         limits: RequestLimits,
     ) -> Vec<SeqnoList> {
         self.reordering = self.reordering * 7 / 8;
+        self.losses = 0;
         self.collect(now, limits, |g| g.since + interval <= now)
     }
 
@@ -326,5 +335,20 @@ mod tests {
         assert_eq!(numbers(&lists), (1..=250).collect::<Vec<_>>());
         let two = RequestLimits { bits: 100, lists: 2 };
         assert_eq!(g.round(Time(1), Duration::ZERO, two).len(), 2);
+    }
+
+    #[test]
+    fn after_losses_gaps_are_asked_for_sooner_until_one_closes_by_itself() {
+        let (mut gaps, delay) = (Gaps::default(), Duration::from_millis(5));
+        let at = |us| Time::ZERO + Duration::from_micros(us);
+        let lost = [1, 3, 5, 7];
+        lost.iter().for_each(|n| gaps.open(*n, *n, at(0)));
+        assert_eq!(gaps.next_early(delay), Some(at(5_000)));
+        gaps.early(at(5_000), delay, RequestLimits { bits: 8, lists: 1 });
+        assert!(lost.iter().all(|n| gaps.fill(*n, at(5_200))));
+        gaps.open(9, 10, at(10_000));
+        assert_eq!(gaps.next_early(delay), Some(at(11_000)));
+        gaps.fill(9, at(10_500));
+        assert_eq!(gaps.next_early(delay), Some(at(15_000)));
     }
 }

@@ -3,6 +3,7 @@
 //! Thousands of messages wait for stability in every window, so that their size is what the windows
 //! cost in memory, in caches, and in time.
 
+use crate::row::message_of;
 use crate::wire::{self, Address, Body, Flags, Header, Hints, ProtId, header::NakAckHeader};
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -10,21 +11,21 @@ use bytes::Bytes;
 /// A message of a window.
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
-    /// It is as the others are ([`Pattern`]).
-    Plain { flags: Flags, hints: Hints, payload: Bytes },
+    /// It is as the others are ([`Pattern`]). `wrapped`: but for a header that its payload has too.
+    Plain { flags: Flags, hints: Hints, wrapped: bool, payload: Bytes },
     /// It is not.
     Whole(Box<wire::Message>),
 }
 
 impl Kept {
     /// A message with this payload, without flags and hints, of a window whose [`Pattern`] it fits.
-    pub(super) fn bare(payload: Bytes) -> Self {
-        Kept::Plain { flags: Flags::default(), hints: Hints::default(), payload }
+    pub(super) fn bare(payload: Bytes, wrapped: bool) -> Self {
+        Kept::Plain { flags: Flags::default(), hints: Hints::default(), wrapped, payload }
     }
 
     /// The same where it does not fit.
-    pub(super) fn whole(src: Option<Address>, id: ProtId, seqno: i64, payload: Bytes) -> Self {
-        let m = wire::Message { src, ..wire::Message::multicast(Body::bytes(payload)) };
+    pub(super) fn whole(src: Option<Address>, id: ProtId, seqno: i64, m: wire::Message) -> Self {
+        let m = wire::Message { src, ..m };
         let m = m.with_header(id, Header::NakAck(NakAckHeader::Msg(seqno)));
         Kept::Whole(Box::new(m))
     }
@@ -63,15 +64,18 @@ impl Pattern {
             return Kept::Whole(Box::new(m));
         }
         let Body::Bytes(Some(payload)) = m.body else { return Kept::Whole(Box::new(m)) };
-        Kept::Plain { flags: m.flags, hints: m.hints, payload }
+        Kept::Plain { flags: m.flags, hints: m.hints, wrapped: false, payload }
     }
 
     /// Keeps a copy of message `seqno`.
     pub(super) fn keep_copy(&mut self, seqno: i64, m: &wire::Message) -> Kept {
         match &m.body {
-            Body::Bytes(Some(payload)) if self.fits(seqno, m) => {
-                Kept::Plain { flags: m.flags, hints: m.hints, payload: payload.clone() }
-            }
+            Body::Bytes(Some(payload)) if self.fits(seqno, m) => Kept::Plain {
+                flags: m.flags,
+                hints: m.hints,
+                wrapped: false,
+                payload: payload.clone(),
+            },
             _ => Kept::Whole(Box::new(m.clone())),
         }
     }
@@ -80,13 +84,12 @@ impl Pattern {
     pub(super) fn restore(&self, seqno: i64, kept: Kept) -> wire::Message {
         match (kept, &self.0) {
             (Kept::Whole(m), _) => *m,
-            (Kept::Plain { flags, hints, payload }, Some(common)) => {
+            (Kept::Plain { flags, hints, wrapped, payload }, Some(common)) => {
                 let m = wire::Message {
                     src: common.src.clone(),
                     flags,
                     hints,
-                    body: Body::Bytes(Some(payload)),
-                    ..wire::Message::default()
+                    ..message_of(payload, wrapped)
                 };
                 m.with_header(common.id, Header::NakAck(NakAckHeader::Msg(seqno)))
             }
@@ -96,13 +99,10 @@ impl Pattern {
 
     /// A copy of the message `seqno` that is kept so.
     pub(super) fn copy(&self, seqno: i64, kept: &Kept) -> wire::Message {
-        let copy = match kept {
-            Kept::Whole(m) => return wire::Message::clone(m),
-            Kept::Plain { flags, hints, payload } => {
-                Kept::Plain { flags: *flags, hints: *hints, payload: payload.clone() }
-            }
-        };
-        self.restore(seqno, copy)
+        match kept {
+            Kept::Whole(m) => wire::Message::clone(m),
+            Kept::Plain { .. } => self.restore(seqno, kept.clone()),
+        }
     }
 
     fn fits(&mut self, seqno: i64, m: &wire::Message) -> bool {

@@ -13,9 +13,9 @@ use super::multicast::repair::{Cut, Holding, Ranges};
 use super::parking::Parking;
 use super::slots::{Slot, Slots};
 use crate::event::{WindowGauge, WindowKind};
+use crate::row::{Order, Row, message_of};
 use crate::wire::{self, Flags, ProtId, SeqnoPair};
 use crate::{DropReason, Message, Time, Uuid};
-use bytes::Bytes;
 
 /// How far ahead of what is delivered a number may be.
 pub(crate) const MAX_AHEAD: i64 = 1 << 20;
@@ -185,16 +185,16 @@ impl Window {
         seqno
     }
 
-    /// Adds messages of our own that carry their number in the header of `id` and nothing else but these
-    /// payloads. The number of the first one.
-    pub(crate) fn append_row(&mut self, id: ProtId, payloads: &[Bytes]) -> i64 {
+    /// Adds a row of our own, numbered in the header of `id`. The number of the first one.
+    pub(crate) fn append_row(&mut self, id: ProtId, row: &Row) -> i64 {
+        let wrapped = row.order == Order::Wrapped;
         let first = self.received.wrapping_add(1);
         let plain = self.pattern.takes(None, id);
-        for payload in payloads {
+        for payload in &row.payloads {
             self.received = self.received.wrapping_add(1);
             let kept = match plain {
-                true => Kept::bare(payload.clone()),
-                false => Kept::whole(None, id, self.received, payload.clone()),
+                true => Kept::bare(payload.clone(), wrapped),
+                false => Kept::whole(None, id, self.received, message_of(payload.clone(), wrapped)),
             };
             self.hold(self.received, kept);
         }
@@ -209,23 +209,16 @@ impl Window {
             && self.limits.kept.is_some()
     }
 
-    /// Takes and delivers what [`Window::expects`] says is next: messages of `src` with their number in the
-    /// header of `id`, and nothing else but these payloads.
-    pub(crate) fn take_row(
-        &mut self,
-        src: Uuid,
-        id: ProtId,
-        first: i64,
-        payloads: &[Bytes],
-        parking: &mut Parking,
-    ) {
-        let src = Some(wire::Address::Uuid(src));
+    /// Takes and delivers what [`Window::expects`] says is next: a row that is numbered in the header of `id`.
+    pub(crate) fn take_row(&mut self, id: ProtId, first: i64, row: &Row, parking: &mut Parking) {
+        let src = Some(wire::Address::Uuid(row.src));
+        let wrapped = row.order == Order::Wrapped;
         let plain = self.pattern.takes(src.as_ref(), id);
         let mut seqno = first;
-        for payload in parking.row(payloads) {
+        for payload in parking.row(&row.payloads) {
             let kept = match plain {
-                true => Kept::bare(payload),
-                false => Kept::whole(src.clone(), id, seqno, payload),
+                true => Kept::bare(payload, wrapped),
+                false => Kept::whole(src.clone(), id, seqno, message_of(payload, wrapped)),
             };
             self.count(&kept);
             self.slots.put(seqno, Slot::Delivered(kept), self.low);

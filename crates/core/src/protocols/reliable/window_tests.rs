@@ -5,6 +5,7 @@ use crate::Rng;
 use crate::wire::{Body, Message as Wire};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 const FROM: Uuid = Uuid::new(3 << 32, 3);
 const NOTHING_KEPT: Limits = Limits { held: u64::MAX, kept: None };
@@ -41,7 +42,12 @@ fn give_row(w: &mut Window, first: i64, n: i64, oob: bool) -> Vec<i64> {
         return numbers.flat_map(|n| give(w, n, oob)).collect();
     }
     let payloads: Vec<Bytes> = numbers.clone().map(|n| n.to_be_bytes().to_vec().into()).collect();
-    w.take_row(FROM, ProtId::NAKACK2, first, &payloads, &mut Parking::default());
+    w.take_row(
+        ProtId::NAKACK2,
+        first,
+        &Row::sent(FROM, payloads.to_vec()),
+        &mut Parking::default(),
+    );
     for n in numbers.clone() {
         let kept = w.get(n).expect("what was delivered is kept");
         assert_eq!((number(&kept), kept.src), (n, Some(FROM.into())));
@@ -134,7 +140,7 @@ fn a_row_of_our_own_waits_for_its_copies_and_for_each_of_them() {
     let mut w = Window::for_sending();
     w.append(&mut message(1, false).wire, |_, _| {});
     let payloads: Vec<Bytes> = [2i64, 3, 4].map(|n| n.to_be_bytes().to_vec().into()).to_vec();
-    assert_eq!(w.append_row(ProtId::NAKACK2, &payloads), 2);
+    assert_eq!(w.append_row(ProtId::NAKACK2, &Row::sent(Uuid::new(0, 1), payloads.clone())), 2);
     assert_eq!((w.received(), w.delivered(), w.messages()), (4, 0, 4));
     assert!((2..=4).all(|n| number(&w.get(n).expect("it is here")) == n));
     assert!(!w.mark_row_delivered(2, 4), "not before what came first");
@@ -200,13 +206,13 @@ fn a_kept_row_does_not_hold_on_to_its_buffer_unless_it_is_a_fair_share_of_it() {
     let row = |n: usize| [buffer.slice(0..n), buffer.slice(n..2 * n)];
     let mut w = Window::new(0, KEPT);
     let mut parking = Parking::default();
-    w.take_row(FROM, ProtId::NAKACK2, 1, &row(100), &mut parking);
+    w.take_row(ProtId::NAKACK2, 1, &Row::sent(FROM, row(100).to_vec()), &mut parking);
     assert!(buffer.is_unique(), "copies are kept");
-    w.take_row(FROM, ProtId::NAKACK2, 3, &row(5_000), &mut parking);
+    w.take_row(ProtId::NAKACK2, 3, &Row::sent(FROM, row(5_000).to_vec()), &mut parking);
     let kept = w.get(4).and_then(|m| m.body.as_bytes().cloned()).expect("it is kept");
     assert_eq!(kept.as_ptr(), buffer[5_000..].as_ptr());
     let long: Vec<Bytes> = (0..20).map(|i| buffer.slice(i * 1_000..(i + 1) * 1_000)).collect();
-    w.take_row(FROM, ProtId::NAKACK2, 5, &long, &mut parking);
+    w.take_row(ProtId::NAKACK2, 5, &Row::sent(FROM, long.to_vec()), &mut parking);
     let kept = w.get(6).and_then(|m| m.body.as_bytes().cloned()).expect("it is kept");
     assert_eq!(kept.as_ptr(), buffer[1_000..].as_ptr());
 }

@@ -99,6 +99,11 @@ impl Delivering {
         &self.seen
     }
 
+    /// Whether the stream of the sequencer waits for a view.
+    pub(super) fn waits(&self) -> bool {
+        !self.beyond.is_empty()
+    }
+
     pub(super) fn early(&self) -> usize {
         self.early.values().map(Vec::len).sum()
     }
@@ -124,7 +129,7 @@ impl Delivering {
 
     /// What a sequencer had ordered when a merge relieved it leaves in the merged view and looks early.
     /// Its senders have forwarded it again; once that is delivered, it must not keep its credit.
-    fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
         self.early.retain(|src, messages| {
             let done = |(of, seqno)| seen.has(of, seqno);
@@ -144,7 +149,7 @@ impl Delivering {
     }
 }
 
-fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
+pub(super) fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
     if receipt.pool != Pool::Exempt {
         cx.settle(Consumed::one(from, receipt));
     }
@@ -237,6 +242,11 @@ impl Sequencer {
         if let Some(batch) = run.0 {
             self.uniform.deliver(batch, cx);
         }
+        self.went_on(cx);
+    }
+
+    /// More of the order was delivered.
+    pub(super) fn went_on(&mut self, cx: &mut Cx<'_>) {
         self.uniform.stir(cx);
         if self.ordering.held() > 0 {
             self.drop_held_and_delivered(cx);
@@ -245,7 +255,7 @@ impl Sequencer {
 
     /// Delivers what `src` has ordered; `room`: how many messages may follow.
     fn deliver(&mut self, src: Uuid, mut m: Message, room: usize, run: &mut Run, cx: &mut Cx<'_>) {
-        if !self.delivering.beyond.is_empty() && self.sequencer() == Some(src) {
+        if self.delivering.waits() && self.sequencer() == Some(src) {
             return self.delivering.beyond.push(m);
         }
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
@@ -276,31 +286,43 @@ impl Sequencer {
                 return settle(src, receipt, cx);
             }
         };
+        if !self.is_news(sender, seqno, flush_ack, cx) {
+            return settle(src, receipt, cx);
+        }
+        if let Some(batch) = run.push(sender, m, room) {
+            self.uniform.deliver(batch, cx);
+        }
+    }
+
+    /// Notes that this message has come in the order. Whether it is to be delivered.
+    pub(super) fn is_news(
+        &mut self,
+        sender: Uuid,
+        seqno: i64,
+        flush_ack: bool,
+        cx: &mut Cx<'_>,
+    ) -> bool {
         self.counters.received_broadcasts += 1;
         let own = sender == cx.local();
         let returned = own.then(|| self.take_returned(seqno, flush_ack, cx));
         let member = self.view.as_ref().is_some_and(|v| v.contains(sender));
         if !member {
             cx.drop_from_peer(DropReason::NotAMember, Some(sender));
-            return settle(src, receipt, cx);
+            return false;
         }
         let awaited = returned.as_ref().is_none_or(|r| r.awaited);
         if !awaited || !self.delivering.seen.note(sender, seqno) {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
-            return settle(src, receipt, cx);
+            return false;
         }
-        if returned.is_some_and(|r| r.unwanted) {
-            return settle(src, receipt, cx);
-        }
-        self.counters.delivered += 1;
-        if let Some(batch) = run.push(sender, m, room) {
-            self.uniform.deliver(batch, cx);
-        }
+        let wanted = returned.is_none_or(|r| !r.unwanted);
+        self.counters.delivered += u64::from(wanted);
+        wanted
     }
 
     /// The receipt with which a message of `sender` goes up that `src` has ordered.
-    fn receipt(&mut self, src: Uuid, sender: Uuid, receipt: Receipt) -> Receipt {
+    pub(super) fn receipt(&mut self, src: Uuid, sender: Uuid, receipt: Receipt) -> Receipt {
         if receipt.pool != Pool::Multicast || src == sender {
             return receipt;
         }

@@ -8,7 +8,7 @@
 use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequencer, Waits};
 use crate::protocols::flow::fragment_of;
 use crate::wire::header::{Sequencer2Header, SequencerKind};
-use crate::wire::{self, Body, Encode, Flags, Header, Hints, ProtId};
+use crate::wire::{self, Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
 use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, tag};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -37,6 +37,20 @@ struct Sent {
     message: wire::Message,
     /// Who waits for it to leave.
     token: Option<SendToken>,
+}
+
+impl Sent {
+    /// As it is forwarded, if there is nothing about it but bytes.
+    fn bare(&self) -> Option<Wrapped<'_>> {
+        let m = &self.message;
+        let (Body::Bytes(Some(payload)), Some(wire::Address::Uuid(sender))) = (&m.body, &m.src)
+        else {
+            return None;
+        };
+        let bare =
+            m.flags.is_empty() && m.hints.is_empty() && m.headers.is_empty() && !payload.is_empty();
+        bare.then_some(Wrapped { sender: *sender, seqno: self.seqno, payload })
+    }
 }
 
 /// How messages are forwarded to the sequencer.
@@ -114,7 +128,12 @@ impl Own {
         self.messages.get(self.left)
     }
 
-    /// The call that waits for it.
+    /// From that one on, as long as they may travel together.
+    pub(super) fn next_bare(&self) -> impl Iterator<Item = Wrapped<'_>> {
+        self.messages.range(self.left..).map_while(Sent::bare)
+    }
+
+    /// The call that waits for the first that has not left.
     pub(super) fn next_call(&self) -> Option<OpId> {
         self.next()?.token.as_ref().and_then(SendToken::op)
     }
@@ -228,7 +247,12 @@ impl Sequencer {
             let by = self.limited_by(msg.length(), cx);
             return self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
         }
-        let mut msg = core::mem::take(msg);
+        self.queue(core::mem::take(msg), cx);
+        self.pump(cx);
+    }
+
+    /// An own message waits for its turn.
+    pub(super) fn queue(&mut self, mut msg: Message, cx: &Cx<'_>) {
         msg.hints -= Hints::DONT_BLOCK;
         msg.src.get_or_insert(cx.local().into());
         self.own.push(msg);
@@ -238,7 +262,6 @@ impl Sequencer {
         if orders {
             self.ordering.queue_own();
         }
-        self.pump(cx);
     }
 
     /// Whom a message to all is admitted for: the sequencer, or at the sequencer everybody.
@@ -262,8 +285,15 @@ impl Sequencer {
     pub(super) fn forward_waiting(&mut self, cx: &mut Cx<'_>) {
         let Some(to) = self.sequencer() else { return };
         let mut budget = Budget::of(Some(to));
-        while let Some(sent) = self.own.next() {
+        loop {
             let one_by_one = self.own.acks().is_some();
+            if !one_by_one
+                && self.own.announced.is_none()
+                && self.forward_together(to, &mut budget, cx)
+            {
+                continue;
+            }
+            let Some(sent) = self.own.next() else { return };
             if one_by_one && self.own.left > 0 {
                 return;
             }

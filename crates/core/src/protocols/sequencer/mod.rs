@@ -19,6 +19,7 @@ mod delivering;
 mod forwarding;
 mod leaving;
 mod ordering;
+mod rows;
 mod seen;
 #[cfg(test)]
 mod tests;
@@ -29,8 +30,8 @@ use crate::protocols::flow::RefusedWhole;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Flags, Header, Hints, ProtId};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query,
-    SendRefusal, Service, Spec, TimerKey, Traffic, Uuid, View, tag,
+    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row,
+    RowFlow, SendRefusal, Service, Spec, TimerKey, Traffic, Uuid, View, tag,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -346,6 +347,14 @@ impl Protocol for Sequencer {
         Flow::Stop
     }
 
+    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
+        self.send_row(row, cx)
+    }
+
+    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
+        self.receive_row(row, cx)
+    }
+
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if batch.oob {
             self.uniform.receive(batch, cx);
@@ -417,6 +426,7 @@ impl Protocol for Sequencer {
             Query::DeliveredUpTo { of, multicast: true } if self.sequencer() == Some(*of) => {
                 self.uniform.delivered().map(Answer::Number)
             }
+            Query::Sequencer => Some(Answer::Members(self.sequencer().into_iter().collect())),
             Query::DeliveredAhead if self.uniform.is_overtaken() => {
                 Some(Answer::DeliveredAhead(true))
             }

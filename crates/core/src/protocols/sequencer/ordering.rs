@@ -4,15 +4,20 @@
 //! the sequencer, as its sender has a view already that this member will have soon, waits here until
 //! that view is installed, or until it is delivered through another sequencer.
 
-use super::{Budget, Sequencer, Waits, forwarding};
+use super::{Budget, Sequencer, Waits, forwarding, rows};
+use crate::row::{Order, Row};
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{self, Body, Flags, Header, ProtId};
+use crate::wire::{self, Body, Encode, Flags, Header, ProtId, Wrapped};
 use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, tag};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use bytes::{Bytes, BytesMut};
 
-/// Messages that wait for a view; only without flow control more can come.
-const MOST_HELD: usize = 65_536;
+/// Messages that wait for a view: 4 MB of credit are 110,000 of the smallest that are forwarded together.
+const MOST_HELD: usize = 1 << 20;
+
+/// Bytes of a row, after which the next one begins.
+const ROW: usize = 256_000;
 
 /// What is to be multicast.
 #[derive(Debug, Default)]
@@ -26,6 +31,8 @@ pub(super) struct Ordering {
     /// again, behind what was lost of it. And the view.
     begin_anew: BTreeSet<Uuid>,
     since: i64,
+    /// Where own messages are wrapped.
+    chunk: BytesMut,
 }
 
 #[derive(Debug)]
@@ -54,9 +61,22 @@ impl Forwarded {
         Consumed::one(self.from, self.receipt)
     }
 
+    fn add_to(&self, settled: &mut Vec<Consumed>) {
+        let c = self.consumed();
+        if c.pool != Pool::Exempt && !settled.last_mut().is_some_and(|l| l.absorb(&c)) {
+            settled.push(c);
+        }
+    }
+
     /// It has left, or will not.
     pub(super) fn settle(&self, cx: &mut Cx<'_>) {
         settle(self.consumed(), cx);
+    }
+
+    /// Its payload, if that says everything about it.
+    fn bare(&self) -> Option<&Bytes> {
+        let Body::Bytes(Some(bytes)) = &self.payload else { return None };
+        (!self.acknowledge && Wrapped::read(bytes)?.seqno == self.seqno).then_some(bytes)
     }
 
     /// As everybody gets it.
@@ -188,8 +208,7 @@ impl Sequencer {
     /// Unicasts with our header.
     pub(super) fn receive_forwards(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let orders = self.orders(cx.local());
-        let mut any = false;
+        let waited = self.ordering.waiting();
         batch.retain(|m| {
             if super::is_outside(m) {
                 return true;
@@ -204,31 +223,45 @@ impl Sequencer {
                     return false;
                 }
             };
-            if m.body.as_bytes().is_none() {
+            let Some(bytes) = m.body.as_bytes() else {
                 refuse(src, m, DropReason::Malformed, cx);
                 return false;
-            }
-            self.counters.received_forwards += 1;
+            };
             let begins = forwarding::begins(m);
-            let Message { wire, receipt, .. } = core::mem::take(m);
-            let f =
-                Forwarded { from: src, seqno, acknowledge, begins, payload: wire.body, receipt };
-            if !self.ordering.counts(&f) {
-                self.counters.outdated += 1;
-                f.settle(cx);
-            } else if orders {
-                self.ordering.turns.push_back(Turn::Of(f));
-                any = true;
-            } else if self.ordering.held.len() < MOST_HELD {
-                self.ordering.held.push_back(f);
-            } else {
-                f.settle(cx);
-                cx.drop_from_peer(DropReason::OverLimit, Some(src));
+            let (mut rest, mut seqno) = (bytes.clone(), seqno);
+            let forwarded = |seqno, bytes, receipt| Forwarded {
+                from: src,
+                seqno,
+                acknowledge,
+                begins,
+                payload: Body::Bytes(Some(bytes)),
+                receipt,
+            };
+            // Of several in one, the last returns the credit of all.
+            while let Some((first, next)) = rows::split_off_first(&mut rest) {
+                self.take_forwarded(forwarded(seqno, first, Receipt::default()), cx);
+                seqno = next;
             }
+            self.take_forwarded(forwarded(seqno, rest, m.receipt), cx);
             false
         });
-        if any {
+        if self.ordering.waiting() > waited {
             self.pump(cx);
+        }
+    }
+
+    fn take_forwarded(&mut self, f: Forwarded, cx: &mut Cx<'_>) {
+        self.counters.received_forwards += 1;
+        if !self.ordering.counts(&f) {
+            self.counters.outdated += 1;
+            f.settle(cx);
+        } else if self.orders(cx.local()) {
+            self.ordering.turns.push_back(Turn::Of(f));
+        } else if self.ordering.held.len() < MOST_HELD {
+            self.ordering.held.push_back(f);
+        } else {
+            f.settle(cx);
+            cx.drop_from_peer(DropReason::OverLimit, Some(f.from));
         }
     }
 
@@ -258,7 +291,11 @@ impl Sequencer {
     pub(super) fn order_waiting(&mut self, cx: &mut Cx<'_>) {
         let mut budget = Budget::of(None);
         let mut settled: Vec<Consumed> = Vec::new();
-        while let Some(turn) = self.ordering.turns.pop_front() {
+        loop {
+            if self.ordering.waiting() > 1 && self.order_row(&mut budget, &mut settled, cx) {
+                continue;
+            }
+            let Some(turn) = self.ordering.turns.pop_front() else { break };
             match turn {
                 Turn::Own => {
                     // What was taken back has left its turn behind.
@@ -280,15 +317,53 @@ impl Sequencer {
                         break;
                     }
                     cx.send_down(m);
-                    let c = f.consumed();
-                    if c.pool != Pool::Exempt && !settled.last_mut().is_some_and(|l| l.absorb(&c)) {
-                        settled.push(c);
-                    }
+                    f.add_to(&mut settled);
                 }
             }
         }
         settled.into_iter().for_each(|c| cx.settle(c));
     }
+
+    /// Multicasts as a row what is next and can be in one. Whether there was anything.
+    fn order_row(
+        &mut self,
+        budget: &mut Budget,
+        settled: &mut Vec<Consumed>,
+        cx: &mut Cx<'_>,
+    ) -> bool {
+        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        while let Some(turn) = self.ordering.turns.front().filter(|_| bytes < ROW) {
+            let payload = match turn {
+                Turn::Of(f) => f.bare().cloned(),
+                Turn::Own => {
+                    self.own.next_bare().next().map(|own| wrap(own, &mut self.ordering.chunk))
+                }
+            };
+            let Some(payload) = payload.filter(|p| budget.admits(p.len(), cx)) else { break };
+            match turn {
+                Turn::Of(f) => f.add_to(settled),
+                Turn::Own => self.own.admitted(cx),
+            }
+            self.ordering.turns.pop_front();
+            bytes += payload.len();
+            payloads.push(payload);
+        }
+        if payloads.is_empty() {
+            return false;
+        }
+        self.counters.broadcast += payloads.len() as u64;
+        cx.row_down(Row { order: Order::Wrapped, ..Row::sent(cx.local(), payloads) });
+        true
+    }
+}
+
+fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
+    let most = Wrapped::MOST_BEFORE + own.payload.len();
+    if chunk.capacity() < most {
+        *chunk = BytesMut::with_capacity(most.max(ROW / 4));
+    }
+    own.encode(chunk);
+    chunk.split().freeze()
 }
 
 fn refuse(src: Uuid, m: &Message, why: DropReason, cx: &mut Cx<'_>) {

@@ -51,14 +51,18 @@ impl Seen {
 
     /// This number is delivered now; `false` if it was before.
     pub(super) fn note(&mut self, sender: Uuid, seqno: i64) -> bool {
+        let in_order = tag::is_rgroups(sender);
+        if in_order && let Some(numbers) = self.senders.get_mut(&sender) {
+            let before = numbers.highest;
+            numbers.highest = before.max(seqno);
+            return seqno > before;
+        }
         if self.has(sender, seqno) {
             return false;
         }
-        let in_order = tag::is_rgroups(sender);
         let fresh = Numbers { highest: seqno, last: VecDeque::new() };
         let numbers = self.senders.entry(sender).or_insert(fresh);
         if in_order {
-            numbers.highest = seqno;
             return true;
         }
         let ahead = if numbers.last.is_empty() { 1 } else { seqno.saturating_sub(numbers.highest) };

@@ -7,7 +7,9 @@
 use crate::protocols::reliable::multicast_number;
 use crate::wire::header::Sequencer2Header;
 use crate::wire::{self, Body, Flags, Header, ProtId};
-use crate::{Answer, AppEvent, Batch, Consumed, Cx, DropReason, Query, TimerKey, Uuid, View, tag};
+use crate::{
+    Answer, AppEvent, Batch, Consumed, Cx, DropReason, Query, Row, TimerKey, Uuid, View, tag,
+};
 use alloc::collections::{BTreeMap, VecDeque};
 
 /// Something has come in this turn.
@@ -45,10 +47,39 @@ struct InView {
 
 #[derive(Debug)]
 struct Held {
-    batch: Batch,
+    what: Ordered,
     /// Where it begins and ends in the stream; 0 for what is left over from an earlier sequencer.
     first: i64,
     last: i64,
+}
+
+#[derive(Debug)]
+enum Ordered {
+    Batch(Batch),
+    Row(Row),
+}
+
+impl Ordered {
+    fn deliver(self, cx: &mut Cx<'_>) {
+        match self {
+            Ordered::Batch(batch) => cx.deliver_up(batch),
+            Ordered::Row(row) => cx.row_up(row),
+        }
+    }
+
+    fn src(&self) -> Uuid {
+        match self {
+            Ordered::Batch(batch) => batch.src,
+            Ordered::Row(row) => row.src,
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Ordered::Batch(batch) => batch.len(),
+            Ordered::Row(row) => row.len(),
+        }
+    }
 }
 
 impl Uniform {
@@ -67,7 +98,17 @@ impl Uniform {
             place.filter(|(by, _)| Some(by) == sequencer).map_or(0, |(_, n)| n)
         };
         let (first, last) = (number(batch.messages().first()), number(batch.messages().last()));
-        self.held.push_back(Held { batch, first, last });
+        self.held.push_back(Held { what: Ordered::Batch(batch), first, last });
+    }
+
+    /// As [`Uniform::deliver`].
+    pub(super) fn deliver_row(&mut self, row: Row, cx: &mut Cx<'_>) {
+        match row.span().filter(|_| self.wanted) {
+            Some((_, first, last)) => {
+                self.held.push_back(Held { what: Ordered::Row(row), first, last })
+            }
+            None => cx.row_up(row),
+        }
     }
 
     /// The stream has gone on, or a view has begun.
@@ -136,7 +177,7 @@ impl Uniform {
             cx.send_down(message(Some(sequencer), (number, here)));
         }
         let safe = self.held.iter().take_while(|h| Some(h.last) <= everywhere).count();
-        self.held.drain(..safe).for_each(|h| cx.deliver_up(h.batch));
+        self.held.drain(..safe).for_each(|h| h.what.deliver(cx));
     }
 
     /// The view ends; `next` follows.
@@ -153,7 +194,7 @@ impl Uniform {
         if !self.held.is_empty() && !core::mem::replace(&mut self.in_view.warned, true) {
             cx.tell(AppEvent::NotUniform);
         }
-        self.held.drain(..).for_each(|h| cx.deliver_up(h.batch));
+        self.held.drain(..).for_each(|h| h.what.deliver(cx));
     }
 
     /// How far the stream has gone up, if something of it waits.
@@ -168,12 +209,12 @@ impl Uniform {
 
     /// Whether messages of this sender wait.
     pub(super) fn holds(&self, of: Uuid) -> bool {
-        self.held.iter().any(|h| h.batch.src == of)
+        self.held.iter().any(|h| h.what.src() == of)
     }
 
     /// How many messages wait.
     pub(super) fn len(&self) -> usize {
-        self.held.iter().map(|h| h.batch.len()).sum()
+        self.held.iter().map(|h| h.what.len()).sum()
     }
 }
 

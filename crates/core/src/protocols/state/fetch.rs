@@ -325,7 +325,9 @@ impl StateTransfer {
             }
             Fetch::Asking(a) => {
                 a.held.view(Arc::clone(view));
-                let gone = a.step.provider().is_some_and(|p| !view.contains(p));
+                // Whom a merge brings back had excluded us, and has forgotten the question.
+                let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
+                let gone = a.step.provider().is_some_and(lost);
                 // Once the state is here in full, whoever gave it may go.
                 let needed = !matches!(&a.step, Step::Receiving(i) if i.sent_all);
                 if gone && needed {

@@ -203,7 +203,7 @@ impl Protocol for StateTransfer {
     }
 
     fn row_up(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
-        if self.concerns(row.src) { RowFlow::Apart } else { RowFlow::Pass }
+        if self.concerns(row.numbered_by()) { RowFlow::Apart } else { RowFlow::Pass }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

@@ -2,6 +2,7 @@
 //! make it larger than `max_size`, or at the end of the turn. Idle, a message leaves alone and at
 //! once; under load turns grow, and frames with them. There is no timer.
 
+use crate::row::Order;
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RowStart};
 use crate::{Message, Row, Uuid};
@@ -55,8 +56,7 @@ impl Content {
             Content::Messages(messages) => return messages,
             Content::Row(start, payloads) => (start, payloads),
         };
-        let numbers = Some((start.prot, start.first));
-        let mut batch = Row { numbers, ..Row::sent(start.src, payloads) }.into_batch();
+        let mut batch = Row::of_packet(&start, payloads).into_batch();
         for m in batch.messages_mut() {
             let header = TpHeader { cluster: Some(start.cluster.clone()), rtt: Rtt::None };
             m.headers.put(ProtId::TP, Header::Tp(header));
@@ -121,13 +121,14 @@ impl Bundler {
     /// Returns the frames that had to be closed.
     pub(super) fn add_row(&mut self, row: Row, cluster: &Bytes) -> Vec<Closed> {
         let (Some((prot, first)), src) = (row.numbers, row.src) else { return Vec::new() };
-        let at = |number| RowStart { src, cluster: cluster.clone(), prot, first: number };
+        let wrapped = row.order == Order::Wrapped;
+        let at = |number| RowStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
         let mut closed = Vec::new();
         let mut open = self.open.remove(&Target::Group);
         let start = at(first);
         let mut number = first;
         for payload in row.payloads {
-            let len = start.listed_len(number, payload.len());
+            let len = start.listed_len(number, &payload);
             let full = |o: &mut Open| o.size + len > self.max_size || o.content.len() >= MAX_LISTED;
             if let Some(full) = open.take_if(full) {
                 closed.push(full.close(Target::Group));
@@ -168,7 +169,7 @@ impl Open {
     fn push_numbered(&mut self, start: &RowStart, number: i64, payload: Bytes) {
         match &mut self.content {
             Content::Row(begun, payloads)
-                if begun.prot == start.prot
+                if (begun.prot, begun.wrapped) == (start.prot, start.wrapped)
                     && number.wrapping_sub(begun.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);

@@ -204,9 +204,9 @@ impl Protocol for Transport {
         if let Some(token) = msg.token.take() {
             cx.resolve(token, Ok(()));
         }
-        if let Some(mut m) = Self::loop_back(core::mem::take(msg), cx) {
-            m.headers.put(ProtId::TP, own_header(cx));
-            self.route(m, cx);
+        if Self::loop_back(msg, cx) {
+            msg.headers.put(ProtId::TP, own_header(cx));
+            self.route(core::mem::take(msg), cx);
         }
         Flow::Stop
     }

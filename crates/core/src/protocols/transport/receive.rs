@@ -28,8 +28,8 @@ impl Sorted {
     fn add(&mut self, src: Uuid, m: wire::Message) {
         let oob = m.has(Flags::OOB);
         let batches = if oob { &mut self.oob } else { &mut self.regular };
-        // Most frames are one batch of regular messages.
-        let room = if oob || !batches.is_empty() { 1 } else { self.left };
+        // Most frames are one batch.
+        let room = if !batches.is_empty() || alone(&m) { 1 } else { self.left };
         match batches.last_mut() {
             Some(b)
                 if b.src == src
@@ -62,8 +62,8 @@ impl Transport {
         }
         let mut sorted = Sorted::default();
         match frame.body {
-            FrameBody::Single(m) => {
-                if let Some((src, m)) = self.admit(m, None, from, cx) {
+            FrameBody::Single(mut m) => {
+                if let Some(src) = self.admit(&mut m, None, from, cx) {
                     sorted.add(src, m);
                 }
             }
@@ -71,8 +71,8 @@ impl Transport {
                 let cluster = cluster.unwrap_or_default();
                 let foreign = (cluster != cx.group().cluster).then_some(cluster);
                 sorted.left = messages.len();
-                for m in messages {
-                    if let Some((src, m)) = self.admit(m, foreign.as_ref(), from, cx) {
+                for mut m in messages {
+                    if let Some(src) = self.admit(&mut m, foreign.as_ref(), from, cx) {
                         sorted.add(src, m);
                     }
                     sorted.left -= 1;
@@ -95,8 +95,7 @@ impl Transport {
     ) {
         let returned = from.map(without_scope) == Some(without_scope(cx.group().physical));
         let ours = start.cluster == cx.group().cluster && start.src != cx.local();
-        let row =
-            Row { numbers: Some((start.prot, start.first)), ..Row::sent(start.src, payloads) };
+        let row = Row::of_packet(&start, payloads);
         if ours && !returned {
             self.counters.received += row.len() as u64;
             return cx.row_up(row);
@@ -123,20 +122,20 @@ impl Transport {
         cx.drop_from_peer(why, None);
     }
 
-    /// Whether a message may go up; if not, it is counted. `foreign`: the list around it is of this
+    /// The sender, if a message may go up; if not, it is counted. `foreign`: the list around it is of this
     /// other cluster, which matters for all but those that are dispatched on their own.
     fn admit(
         &mut self,
-        mut m: wire::Message,
+        m: &mut wire::Message,
         foreign: Option<&Bytes>,
         from: Option<SocketAddr>,
         cx: &mut Cx<'_>,
-    ) -> Option<(Uuid, wire::Message)> {
+    ) -> Option<Uuid> {
         let src = m.src.as_ref().and_then(Address::uuid);
         let verdict = match src {
             _ if !is_for_us(m.dest.as_ref(), cx) => Err(DropReason::NotForUs),
-            _ if foreign.is_some() && !alone(&m) => Err(DropReason::WrongCluster),
-            _ if names_other_cluster(&m, cx) => Err(DropReason::WrongCluster),
+            _ if foreign.is_some() && !alone(m) => Err(DropReason::WrongCluster),
+            _ if names_other_cluster(m, cx) => Err(DropReason::WrongCluster),
             None => Err(DropReason::BadSender),
             Some(s) if s == cx.local() && m.is_multicast() => Err(DropReason::OwnMulticast),
             // Unicasts to ourselves never touch the network: somebody else uses our name.
@@ -147,7 +146,7 @@ impl Transport {
             Ok(src) => src,
             Err(why) => {
                 if why == DropReason::WrongCluster {
-                    let name = cluster_of(&m).or(foreign).cloned().unwrap_or_default();
+                    let name = cluster_of(m).or(foreign).cloned().unwrap_or_default();
                     let now = cx.now;
                     cx.strangers().cluster(&name, now, from);
                 }
@@ -155,15 +154,15 @@ impl Transport {
                 return None;
             }
         };
-        self.learn_place(src, &m, from, cx);
+        self.learn_place(src, m, from, cx);
         // Nobody above reads the transport's header, and it keeps the packet in memory.
         match m.headers.remove(ProtId::TP) {
             Some(Header::Tp(TpHeader { rtt: Rtt::Request(index), .. })) => {
-                self.answer_probe(src, &m, index, cx);
+                self.answer_probe(src, m, index, cx);
                 None
             }
             Some(Header::Tp(TpHeader { rtt: Rtt::Response(_), .. })) => None,
-            _ => Some((src, m)),
+            _ => Some(src),
         }
     }
 

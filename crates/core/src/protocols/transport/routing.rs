@@ -34,21 +34,21 @@ impl Way {
 }
 
 impl Transport {
-    /// Loops back what this member is to receive itself. Returns the message if it must travel.
+    /// Loops back what this member is to receive itself. Whether the message must travel.
     /// Copies carry the headers of all layers above: reliable multicast finds its own message by them.
-    pub(super) fn loop_back(m: Message, cx: &mut Cx<'_>) -> Option<Message> {
+    pub(super) fn loop_back(m: &mut Message, cx: &mut Cx<'_>) -> bool {
         match Way::of(m.dest.as_ref(), cx) {
             Way::Myself => {
-                cx.loopback(m);
-                None
+                cx.loopback(core::mem::take(m));
+                false
             }
             Way::Group => {
                 if !m.hints.contains(wire::Hints::DONT_LOOPBACK) {
                     cx.loopback(m.clone());
                 }
-                Some(m)
+                true
             }
-            Way::Member(_) | Way::Physical(_) | Way::Nowhere => Some(m),
+            Way::Member(_) | Way::Physical(_) | Way::Nowhere => true,
         }
     }
 

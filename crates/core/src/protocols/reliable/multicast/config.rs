@@ -13,7 +13,8 @@ crate::attributes! {
         /// Default 1 s.
         xmit_interval: Duration = Duration::from_secs(1),
         /// How long a message must be missing before it is asked for the first time, ahead of the
-        /// rounds. Grows by itself where messages arrive out of order. Not below what the network
+        /// rounds. Grows by itself where messages arrive out of order, and falls to a fifth where they
+        /// are only lost. Not below what the network
         /// reorders by; from xmit_interval on there are no early requests. Default 5 ms. Not in
         /// JGroups.
         gap_delay: Duration = Duration::from_millis(5),

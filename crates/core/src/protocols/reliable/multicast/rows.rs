@@ -11,7 +11,7 @@ impl ReliableMulticast {
             return RowFlow::Apart;
         }
         let id = self.settings.id;
-        let first = self.own.window.append_row(id, &row.payloads);
+        let first = self.own.window.append_row(id, row);
         row.numbers = Some((id, first));
         self.counters.sent += row.len() as u64;
         for i in 0..row.len() as i64 {
@@ -39,7 +39,7 @@ impl ReliableMulticast {
         }
         match self.senders.get_mut(&row.src) {
             Some(sender) if !self.repair.is_shut() && sender.window.expects(first) => {
-                sender.window.take_row(row.src, id, first, &row.payloads, &mut self.parking);
+                sender.window.take_row(id, first, row, &mut self.parking);
                 self.counters.received += row.len() as u64;
                 if sender.window.evicted() > 0 && !sender.evicting {
                     sender.evicting = true;

@@ -31,7 +31,8 @@ mod tests;
 use super::{ReliableMulticast, Sender};
 use crate::wire::Flags;
 use crate::{
-    AppEvent, Batch, Cx, Dir, Duration, Event, Time, TimerKey, Trace, Uuid, View, ViewId, tag,
+    Answer, AppEvent, Batch, Cx, Dir, Duration, Event, Query, Time, TimerKey, Trace, Uuid, View,
+    ViewId, tag,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -104,6 +105,8 @@ struct Run {
     step: Step,
     view_sent_at: Time,
     reported_at: Option<Time>,
+    /// The first message that was missing when a decision last came.
+    lacked: Option<(Uuid, i64)>,
 }
 
 #[derive(Debug)]
@@ -250,6 +253,7 @@ impl ReliableMulticast {
             step: Step::Reporting,
             view_sent_at: cx.now,
             reported_at: None,
+            lacked: None,
         });
         for m in run.excluded.iter().chain(run.apart()) {
             if let Some(sender) = self.senders.remove(m) {
@@ -299,7 +303,7 @@ impl ReliableMulticast {
             }
             let window = &mut frozen.sender.window;
             // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
-            let ordered = tag::synchronizes(cx.local()) && cx.group().members().first() == Some(of);
+            let ordered = matches!(cx.ask_above(&Query::Sequencer), Some(Answer::Members(m)) if m.contains(of));
             if !cut.certain || (ordered && run.foreign) || window.holding(*of, None).exceeds(cut) {
                 match run.apart().contains(of) {
                     true => alike = false,

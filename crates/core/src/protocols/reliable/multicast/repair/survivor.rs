@@ -118,6 +118,7 @@ impl ReliableMulticast {
         let together = run.synchrony.is_some();
         // The rest comes as the answer to the next report: at once, if this one brought something.
         let early = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
+        let lacked = run.lacked;
         let own = self.repair.own_report();
         let undecided: Vec<&Holding> = own.windows.iter().filter(|w| w.cut.is_none()).collect();
         let decided = |w: &Holding| commit.cuts.iter().find(|(m, _)| *m == w.of).map(|(_, c)| c);
@@ -126,14 +127,28 @@ impl ReliableMulticast {
         if cuts.len() < undecided.len() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        let complete = cuts.iter().all(|(own, cut)| own.lacking(cut).next().is_none());
+        let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
+        let complete = lacks.is_none();
+        self.ask_next_if_stuck(src, lacks, cx);
         if together {
             self.hear_decision(commit, cx);
         } else if complete {
             return self.settle(&commit.cuts, cx);
         }
-        if !complete && early {
+        if !complete && early && lacks != lacked {
             self.send_report(cx);
+        }
+    }
+
+    /// `asked` knows the decision. If again it has not given what is missing first, it may not have that,
+    /// for it joined or was merged later: then the survivor behind it is asked.
+    fn ask_next_if_stuck(&mut self, asked: Uuid, lacks: Option<(Uuid, i64)>, cx: &mut Cx<'_>) {
+        let Some(run) = &mut self.repair.run else { return };
+        let stuck = core::mem::replace(&mut run.lacked, lacks) == lacks && lacks.is_some();
+        let mut behind = run.survivors.iter().copied().skip_while(|m| *m != asked).skip(1);
+        if let (true, Some(next), view) = (stuck, behind.find(|m| *m != cx.local()), run.view.id) {
+            let report = self.repair.own_report();
+            cx.send_down(payload::report(next, view, &self.with_own(report)));
         }
     }
 

@@ -3,12 +3,13 @@
 //! more than 5 %. Without valgrind, or without optimisation, it says so and counts nothing:
 //!
 //! ```sh
-//! cargo test --release -p rgroups-core --test instructions              # compare
-//! RGROUPS_RECORD=1 cargo test --release -p rgroups-core --test instructions   # record
+//! cargo test --release -p rgroups --test instructions              # compare
+//! RGROUPS_RECORD=1 cargo test --release -p rgroups --test instructions   # record
 //! ```
 
-#[path = "../allocations/cluster.rs"]
+#[path = "../../../core/tests/allocations/cluster.rs"]
 mod cluster;
+mod dispatch;
 
 use bytes::{Bytes, BytesMut};
 use cluster::Cluster;
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 /// A count may be so much larger than the recorded one.
 const TOLERANCE: f64 = 0.05;
@@ -30,7 +32,7 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 /// was done.
 type Load = (&'static str, fn() -> u64);
 
-const LOADS: [Load; 8] = [
+const LOADS: [Load; 15] = [
     ("a message of 64 bytes: written in a packet that is a row", write_row),
     ("a message of 64 bytes: read from a packet that is a row", read_row),
     ("a message of 64 bytes: written in a packet that is no row", write_list),
@@ -39,12 +41,44 @@ const LOADS: [Load; 8] = [
     ("a delivery of 1000 bytes: four members, all layers, in rows", || steady(1000, 200, false)),
     ("a delivery of 64 bytes: four members, all layers, one by one", || steady(64, 500, true)),
     ("a delivery of 64 bytes: four members, one message in a turn", || steady(64, 1, false)),
+    ("a delivery of 1000 bytes: four members, total order", || {
+        flow(Cluster::formed(4, true), 1000, 200)
+    }),
+    (WINDOWS, || steady(64, 500, true)),
+    (CREDITS, || steady(64, 500, true)),
+    ("a message of 64 bytes: taken by the application, in batches", hand_over),
+    ("dispatch: a message down 16 layers that do nothing", || {
+        dispatch::down(&dispatch::sixteen()).0
+    }),
+    ("dispatch: a message down the layers of udp.xml, if they did nothing", || {
+        dispatch::down(&dispatch::udp()).0
+    }),
+    ("dispatch: a message up 16 layers that do nothing, in batches of 32", || dispatch::up().0),
 ];
+
+const WINDOWS: &str = "of a delivery one by one: windows, from insertion to purge";
+const CREDITS: &str = "of a delivery one by one: accounts of credit";
+
+/// The functions that count for a load, while [`measured`] runs.
+fn counted_in(load: &str) -> &'static str {
+    match load {
+        WINDOWS => "<*ReliableMulticast as *Protocol>::*",
+        CREDITS => "<*FlowControl as *Protocol>::*",
+        _ => "*::measured",
+    }
+}
 
 /// Only what runs in here is counted.
 #[inline(never)]
 fn measured(work: &mut dyn FnMut()) {
+    begin();
     work();
+}
+
+/// What was counted before is forgotten.
+#[inline(never)]
+fn begin() {
+    black_box("the count begins");
 }
 
 fn payloads() -> Vec<Bytes> {
@@ -53,7 +87,7 @@ fn payloads() -> Vec<Bytes> {
 }
 
 fn start() -> RowStart {
-    RowStart { src: SRC, cluster: CLUSTER, prot: ProtId::NAKACK2, first: 1_000_000 }
+    RowStart { src: SRC, cluster: CLUSTER, prot: ProtId::NAKACK2, first: 1_000_000, wrapped: false }
 }
 
 fn write_row() -> u64 {
@@ -101,8 +135,12 @@ fn read_list() -> u64 {
 
 /// Members that send so many messages in every turn; once buffers have grown.
 fn steady(size: usize, messages: usize, apart: bool) -> u64 {
-    let mut cluster = Cluster::formed(4);
+    let mut cluster = Cluster::formed(4, false);
     cluster.apart = apart;
+    flow(cluster, size, messages)
+}
+
+fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
     let payload = Bytes::from(vec![7; size]);
     let turns = (2_000 / messages).clamp(10, 200);
     (0..turns).for_each(|_| cluster.burst(messages, &payload));
@@ -111,12 +149,29 @@ fn steady(size: usize, messages: usize, apart: bool) -> u64 {
     cluster.delivered() - delivered
 }
 
+/// A member that is alone reads its own multicasts.
+fn hand_over() -> u64 {
+    let joining = rgroups::Channel::builder(rgroups::Config::in_process()).connect_pumped("steady");
+    let (mut pump, mut events) = joining.expect("a valid stack");
+    while pump.channel().is_none() && pump.pump(Duration::from_millis(10)) {}
+    let channel = pump.channel().expect("it has joined");
+    while events.try_next().is_some() {}
+    for payload in payloads() {
+        channel.try_send(rgroups::Message::multicast(payload)).expect("there is credit");
+    }
+    pump.pump(Duration::ZERO);
+    let mut batch = Vec::with_capacity(1000);
+    measured(&mut || assert_eq!(rgroups::block_on(events.next_batch(&mut batch, 1000)), 600));
+    batch.len() as u64
+}
+
 /// Instructions of one unit of the load, by counting in a process of its own.
 fn count(name: &str) -> Result<f64, String> {
     let me = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
-    valgrind.args(["--toggle-collect=*measured*", "--"]).arg(me).args(["--load", name]);
+    valgrind.arg(format!("--toggle-collect={}", counted_in(name)));
+    valgrind.args(["--zero-before=instructions::begin", "--"]).arg(me).args(["--load", name]);
     let done = valgrind.output().map_err(|e| format!("valgrind: {e}"))?;
     let (units, said) =
         (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
@@ -187,6 +242,7 @@ fn main() -> ExitCode {
         println!("instructions: skipped, as this build is not optimised (use --release)");
         return ExitCode::SUCCESS;
     }
+    dispatch::print_times();
     if Command::new("valgrind").arg("--version").output().is_err() {
         println!("instructions: skipped, as there is no valgrind on this machine");
         return ExitCode::SUCCESS;
