@@ -140,13 +140,18 @@ fn needs_little_memory(protocol: &str) {
     let (net, dir) = (Net::tcp(), Dir::new(&format!("memory-{protocol}")));
     let (given, fetched) = (dir.file("given"), dir.file("fetched"));
     write(&given, 1);
-    let a = put(&net, protocol, "A", &given, &["A"]);
+    let source = dir.file("source");
+    let mut open = pipe(&source);
+    let a = put(&net, protocol, "A", &source, &["A"]);
     let before = memory(a.id()).expect("it runs");
     let at_a = Watched::new(a.id());
     let mut c = get(&net, protocol, &fetched);
     let began = c.find(PATIENCE, |v| v["type"] == "state_begins").0;
     let before_c = memory(c.id()).expect("it runs");
     let at_c = Watched::new(c.id());
+    // Only now, or C could be done before it is looked at.
+    let mut state = File::open(&given).expect("there");
+    thread::spawn(move || std::io::copy(&mut state, &mut open));
     let ended = c.end(long());
     let took = began.elapsed();
     let more = [at_a.most().saturating_sub(before), at_c.most().saturating_sub(before_c)];

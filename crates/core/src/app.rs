@@ -54,7 +54,7 @@ pub enum Command {
     },
     /// The application consumed deliveries.
     Consumed(Vec<Consumed>),
-    /// Of the driver: datagrams found no room in a socket that holds so many bytes. Until the next view
+    /// Of the driver: datagrams found no room in a socket that holds so many bytes. For a while
     /// all senders together are granted no more than that at a time.
     Overrun(u64),
     /// Ask another member for its state. Answered by [`AppEvent::StateFetched`].

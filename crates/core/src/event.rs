@@ -291,6 +291,8 @@ pub enum Query {
     /// How many more bytes this member may multicast before its own window is full? (reliable
     /// multicast)
     OwnRoom,
+    /// Up to how many bytes are packets filled? (transport; `Answer::Bytes`)
+    PacketSize,
     /// Who puts multicasts in order? (total order; `Answer::Members`)
     Sequencer,
     /// Does this member join with the view that waits? (membership; `Answer::Held`)

@@ -331,18 +331,22 @@ fn a_joiner_whose_coordinator_dies_before_answering_gets_all_since_the_successor
 
 #[test]
 fn what_the_decider_cannot_give_of_a_tail_comes_from_another_survivor() {
-    let mut c = Cluster::new(Settings::new(1, StackPlan::udp()));
-    c.start_with("A", &StackPlan::udp().with("NAKACK2", "retain_limit", "300"));
-    for name in ["B", "C", "D"] {
+    for together in ["false", "true"] {
+        let plan = StackPlan::udp().with("GMS", "view_synchrony", together);
+        let mut c = Cluster::new(Settings::new(1, plan.clone()));
+        c.start_with("A", &plan.with("NAKACK2", "retain_limit", "300"));
+        for name in ["B", "C", "E", "D"] {
+            c.run_for(2 * SECOND);
+            c.start(name);
+        }
         c.run_for(2 * SECOND);
-        c.start(name);
+        c.cut("D", "B");
+        c.cut("D", "C");
+        let tail: Vec<MessageId> = (0..8).map(|_| cast(&mut c, "D")).collect();
+        c.crash("D");
+        until_sizes(&mut c, &["B", "C"], 4);
+        assert_eq!([&delivered(&c, "B"), &delivered(&c, "C")], [&tail; 2]);
     }
-    c.run_for(2 * SECOND);
-    c.cut("D", "B");
-    let tail: Vec<MessageId> = (0..8).map(|_| cast(&mut c, "D")).collect();
-    c.crash("D");
-    until_sizes(&mut c, &["B"], 3);
-    assert_eq!(delivered(&c, "B"), tail);
 }
 
 #[test]

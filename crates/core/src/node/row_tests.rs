@@ -309,18 +309,20 @@ fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
     let mut c = Cluster::formed(Told::InRows, 0);
     c.nodes[0].submit(c.now, Command::Overrun(900_000));
     let confined_by = c.nodes[0].stack().local();
+    let credit = |c: &Cluster| match c.nodes[1].stack().ask(&Query::Credits(Pool::Multicast)) {
+        Some(Answer::Credits(all)) => {
+            all.iter().find(|a| a.peer == confined_by).expect("a member").balance
+        }
+        other => panic!("the stack has flow control, and says {other:?}"),
+    };
+    let at_first = credit(&c);
     for turn in 1..=60 {
         c.send(1, (0..20).map(|_| send_of([7].repeat(10_000).into())).collect());
-        c.pass(Duration::from_millis(1));
+        c.pass(Duration::from_millis(10));
         assert_eq!(c.of(0, 1).len(), turn * 20, "nothing waits");
-        let Some(Answer::Credits(accounts)) =
-            c.nodes[1].stack().ask(&Query::Credits(Pool::Multicast))
-        else {
-            panic!("the stack has flow control")
-        };
         // By then it has used up what it had before.
-        assert!(
-            turn < 25 || accounts.iter().any(|a| a.peer == confined_by && a.balance <= 300_000)
-        );
+        assert!(turn < 25 || credit(&c) <= 300_000);
     }
+    c.pass(Duration::from_millis(410));
+    assert_eq!(credit(&c), at_first, "who is silent may be waiting for more than a share");
 }

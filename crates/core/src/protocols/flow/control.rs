@@ -7,6 +7,7 @@ use super::credits::Account;
 use super::debtors::{Debtors, REMIND};
 use super::grants::multicasts_wait;
 use super::line::{Class, Line, Waiting};
+use super::shares::REVIEW;
 use super::whole::RefusedWhole;
 use super::{FlowSettings, SlowMember};
 use crate::protocols::stable::who_holds_back;
@@ -165,7 +166,7 @@ impl Protocol for FlowControl {
                 }
             }
             (Dir::Down, Event::CallsPending(true)) => self.overdraw_all(cx),
-            (Dir::Down, Event::Overrun(bytes)) => self.share_out(*bytes, cx.local()),
+            (Dir::Down, Event::Overrun(bytes)) => self.share_out(*bytes, cx),
             (Dir::Down, Event::Withdraw { op, expired }) => self.withdraw(*op, *expired, cx),
             _ => {}
         }
@@ -175,6 +176,7 @@ impl Protocol for FlowControl {
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
             RESYNC => return self.resynchronise(cx),
+            REVIEW => return self.review_shares(cx),
             LOOK => return self.pump_all(cx),
             REMIND => return self.remind_again(cx),
             _ => {}

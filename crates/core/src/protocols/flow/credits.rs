@@ -70,11 +70,10 @@ impl Account {
         }
     }
 
-    /// The account lives on in a new view: what requests and overruns have taught is forgotten.
+    /// The account lives on in a new view: what requests have taught is forgotten.
     pub(super) fn enter_view(&mut self) {
         self.out.eager = false;
         self.inc.learned = None;
-        self.inc.share = None;
     }
 
     /// What a message with this much payload costs.
@@ -184,6 +183,9 @@ struct Share {
     bytes: u64,
     /// The rest of its credit. That stays here, unconsumed or ungranted, unless it is asked for.
     withheld: u64,
+    until: Time,
+    /// Something has arrived since it was last looked at.
+    used: bool,
 }
 
 /// A credit request that is not answered in full.
@@ -266,6 +268,9 @@ impl Incoming {
     /// A counted message arrived.
     pub(super) fn arrived(&mut self, cost: u64) {
         self.unconsumed += cost;
+        if let Some(share) = &mut self.share {
+            share.used = true;
+        }
         if let Some(p) = &mut self.pending {
             p.proof = Proof::Nothing;
         }
@@ -287,9 +292,22 @@ impl Incoming {
         (self.ungranted >= wanted).then(|| self.grant(0, now))
     }
 
-    /// From now on the peer is to have no more than so many bytes as credit and on their way.
-    pub(super) fn confine(&mut self, bytes: u64, terms: &Terms) {
-        self.share = terms.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld });
+    /// Until then the peer is to have no more than so many bytes as credit and on their way.
+    pub(super) fn confine(&mut self, bytes: u64, until: Time, terms: &Terms) {
+        let used = self.share.is_none_or(|s| s.used);
+        self.share =
+            terms.max.checked_sub(bytes).map(|withheld| Share { bytes, withheld, until, used });
+    }
+
+    pub(super) fn is_confined(&self) -> bool {
+        self.share.is_some()
+    }
+
+    /// Ends the confinement if it is over, or if the peer is silent: it may need more than its share and
+    /// not ask. The answer is what to grant now, if anything.
+    pub(super) fn review_share(&mut self, now: Time, terms: &Terms) -> Option<u64> {
+        self.share.take_if(|s| !core::mem::take(&mut s.used) || now >= s.until)?;
+        self.consumed(0, now, terms)
     }
 
     /// What to grant now that the socket has room again, if the peer is confined.

@@ -455,7 +455,7 @@ fn costs_have_a_floor_between_members_of_this_toolkit() {
 #[test]
 fn a_confined_sender_never_has_more_than_its_share_and_never_has_to_ask() {
     let (mut a, share) = (account(), TERMS.max / 10);
-    a.inc.confine(share, &TERMS);
+    a.inc.confine(share, Time(1), &TERMS);
     for n in 0..1000 {
         a.out.spend(share / 5);
         a.inc.arrived(share / 5);
@@ -470,7 +470,6 @@ fn a_confined_sender_never_has_more_than_its_share_and_never_has_to_ask() {
     }
     assert_eq!(ask(&mut a, 3 * share), Some(3 * share), "a large message gets what it needs");
     assert_eq!(ask(&mut a, 1), Some(share / 2));
-    a.enter_view();
-    let rest = a.inc.ungranted();
-    assert_eq!(ask(&mut a, 1), Some(rest));
+    a.inc.review_share(Time(1), &TERMS);
+    assert!(!a.inc.is_confined(), "its time is over");
 }

@@ -11,9 +11,6 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// No share of a socket is smaller: half of it is granted at a time, which is enough for a fragment.
-const LEAST_SHARE: u64 = 128_000;
-
 impl FlowControl {
     pub(super) fn take_batch(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if batch.marks().meets(Marks::of(self.id)) {
@@ -70,16 +67,6 @@ impl FlowControl {
         }
     }
 
-    /// A socket that holds so many bytes was overrun. Own multicasts come to it too. Members of JGroups
-    /// keep all their credit: they would wait for `max_block_time` before they ask.
-    pub(super) fn share_out(&mut self, bytes: u64, local: Uuid) {
-        let share = (bytes / self.accounts.len().max(1) as u64).max(LEAST_SHARE);
-        for (_, a) in self.accounts.iter_mut().filter(|(m, _)| **m != local && tag::is_rgroups(**m))
-        {
-            a.inc.confine(share, &self.settings.terms);
-        }
-    }
-
     pub(super) fn settle(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
         if what.pool != self.pool {
             return;
@@ -111,7 +98,7 @@ impl FlowControl {
     }
 
     /// Grants credit to `m`; true if that is this member, which takes it at once.
-    fn grant(&mut self, m: Uuid, amount: Option<u64>, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn grant(&mut self, m: Uuid, amount: Option<u64>, cx: &mut Cx<'_>) -> bool {
         let Some(bytes) = amount else { return false };
         let pool = self.pool;
         cx.trace(|| Trace::Granted { to: m, pool, bytes });

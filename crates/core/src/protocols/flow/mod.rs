@@ -14,6 +14,7 @@ mod gauges;
 mod grants;
 mod line;
 mod rows;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod whole;

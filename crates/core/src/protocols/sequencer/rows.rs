@@ -13,8 +13,8 @@ use crate::{Answer, Cx, Query, Row, RowFlow, Uuid, tag};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
-/// Bytes that are forwarded in one message, unless fragments are smaller: it fits a datagram.
-const MOST_TOGETHER: usize = 60_000;
+/// What a packet needs around one payload, generously, without the cluster's name.
+const AROUND: usize = 160;
 
 /// Takes the first of several messages that were forwarded in one. Tells the number of the next.
 pub(super) fn split_off_first(several: &mut Bytes) -> Option<(Bytes, i64)> {
@@ -48,9 +48,11 @@ impl Sequencer {
         if self.own.waiting() < 2 || !tag::is_rgroups(to) {
             return false;
         }
-        let most = match cx.ask_above(&Query::FragmentSize) {
-            Some(Answer::Bytes(size)) => MOST_TOGETHER.min(size as usize),
-            _ => MOST_TOGETHER,
+        let most = match cx.ask_below(&Query::PacketSize) {
+            Some(Answer::Bytes(size)) => {
+                (size as usize).saturating_sub(AROUND + cx.group().cluster.len())
+            }
+            _ => return false,
         };
         let (mut together, mut length) = (Vec::new(), 0);
         for own in self.own.next_bare() {

@@ -17,8 +17,8 @@ use crate::net::{NetEvent, NetOp};
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Header, ProtId};
 use crate::{
-    Cx, Dir, Event, Flow, Interests, Message, Protocol, Row, RowFlow, SendRefusal, Service, Spec,
-    Time, TimerKey, Traffic, Uuid, View,
+    Answer, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row, RowFlow,
+    SendRefusal, Service, Spec, Time, TimerKey, Traffic, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -235,6 +235,10 @@ impl Protocol for Transport {
             _ => {}
         }
         Flow::Pass
+    }
+
+    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
+        matches!(q, Query::PacketSize).then(|| Answer::Bytes(self.config.max_size() as u64))
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {

@@ -107,6 +107,8 @@ struct Run {
     reported_at: Option<Time>,
     /// The first message that was missing when a decision last came.
     lacked: Option<(Uuid, i64)>,
+    /// How often it was the same as the time before.
+    stuck: usize,
 }
 
 #[derive(Debug)]
@@ -254,6 +256,7 @@ impl ReliableMulticast {
             view_sent_at: cx.now,
             reported_at: None,
             lacked: None,
+            stuck: 0,
         });
         for m in run.excluded.iter().chain(run.apart()) {
             if let Some(sender) = self.senders.remove(m) {

@@ -115,6 +115,10 @@ impl ReliableMulticast {
         let Some(run) = waits.filter(|_| src != cx.local()) else {
             return cx.drop_from_peer(DropReason::Stale, Some(src));
         };
+        // The others were asked for messages only.
+        if run.stuck > 0 && run.decider(cx.local(), cx.now) != Some(src) {
+            return;
+        }
         let together = run.synchrony.is_some();
         // The rest comes as the answer to the next report: at once, if this one brought something.
         let early = run.reported_at.is_none_or(|at| cx.now.since(at) >= REPEAT / 10);
@@ -129,7 +133,7 @@ impl ReliableMulticast {
         }
         let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
         let complete = lacks.is_none();
-        self.ask_next_if_stuck(src, lacks, cx);
+        self.ask_others_if_stuck(src, lacks, cx);
         if together {
             self.hear_decision(commit, cx);
         } else if complete {
@@ -140,13 +144,15 @@ impl ReliableMulticast {
         }
     }
 
-    /// `asked` knows the decision. If again it has not given what is missing first, it may not have that,
-    /// for it joined or was merged later: then the survivor behind it is asked.
-    fn ask_next_if_stuck(&mut self, asked: Uuid, lacks: Option<(Uuid, i64)>, cx: &mut Cx<'_>) {
-        let Some(run) = &mut self.repair.run else { return };
-        let stuck = core::mem::replace(&mut run.lacked, lacks) == lacks && lacks.is_some();
-        let mut behind = run.survivors.iter().copied().skip_while(|m| *m != asked).skip(1);
-        if let (true, Some(next), view) = (stuck, behind.find(|m| *m != cx.local()), run.view.id) {
+    /// If again the decider has not given what is missing first, it may not have that, for it joined or was
+    /// merged later. Then the other survivors are asked too, each for as long as that brings something.
+    fn ask_others_if_stuck(&mut self, decider: Uuid, lacks: Option<(Uuid, i64)>, cx: &mut Cx<'_>) {
+        let Some(run) = self.repair.run.as_mut().filter(|_| lacks.is_some()) else { return };
+        run.stuck += usize::from(core::mem::replace(&mut run.lacked, lacks) == lacks);
+        let mut others =
+            run.survivors.iter().copied().filter(|m| ![decider, cx.local()].contains(m)).cycle();
+        if let Some(next) = run.stuck.checked_sub(1).and_then(|n| others.nth(n)) {
+            let view = run.view.id;
             let report = self.repair.own_report();
             cx.send_down(payload::report(next, view, &self.with_own(report)));
         }
