@@ -35,8 +35,8 @@ pub(crate) async fn run(a: &SendArgs, json: bool) -> Result<u8, Failure> {
         sent = send_all(a, json, file, &ch, &mut events) => outcome = sent,
         code = signals.next() => outcome = outcome.map(|_: u8| code),
     }
-    leave(ch, &mut signals).await;
-    outcome
+    let arrived = leave(ch, &mut signals).await;
+    outcome.map(|code| if code == 0 && !arrived { 1 } else { code })
 }
 
 async fn send_all(

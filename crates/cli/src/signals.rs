@@ -29,13 +29,14 @@ impl Signals {
     }
 }
 
-/// Leaves the group; a second signal ends the program at once.
-pub(crate) async fn leave(ch: rgroups::Channel, signals: &mut Signals) {
+/// Leaves the group; a second signal ends the program at once. False if messages may be lost.
+pub(crate) async fn leave(ch: rgroups::Channel, signals: &mut Signals) -> bool {
     tokio::select! {
         left = ch.close() => {
-            if let Err(e) = left {
+            if let Err(e) = &left {
                 anstream::eprintln!("warning: {e}");
             }
+            !matches!(left, Err(rgroups::CloseError::Undelivered { .. }))
         }
         code = signals.next() => std::process::exit(i32::from(code)),
     }

@@ -79,6 +79,7 @@ fn tasks(shape: &SimShape) -> Result<Vec<Task>, Failure> {
         states,
         locks,
         maps,
+        rows: shape.rows,
         ..Task::new(profile, members)
     };
     let tasks: Vec<Task> = match shape.profile.as_str() {

@@ -263,6 +263,11 @@ pub enum AppEvent {
         /// Why, in words.
         reason: Arc<str>,
     },
+    /// The leave goes ahead although messages that were accepted may not have arrived.
+    Undelivered {
+        /// Who gave no credit for them, or has not confirmed them.
+        by: Vec<Uuid>,
+    },
     /// The leave is complete; `confirmed` says whether the coordinator answered.
     Disconnected {
         /// The coordinator let us go (or there was nobody else).

@@ -96,6 +96,12 @@ pub enum Event {
     /// Down, from the stack: a call of the own application began to wait (`true`) or none waits
     /// any more (DECISIONS 16).
     CallsPending(bool),
+    /// Down, from the entry layer: the application closes, and its calls end. `Disconnect` follows when
+    /// what it has sent has arrived.
+    Closing,
+    /// Down, from the entry layer, again and again before a leave: this member (`None`: every member) is
+    /// asked to confirm what was sent to it until the first of these events.
+    Confirm(Option<Uuid>),
     /// Down, from the stack: see [`crate::Command::Overrun`].
     Overrun(u64),
     /// Down, from the entry layer: whoever holds a message of this call that was not admitted yet
@@ -291,6 +297,12 @@ pub enum Query {
     /// How many more bytes this member may multicast before its own window is full? (reliable
     /// multicast)
     OwnRoom,
+    /// Do messages wait whose senders were told that they go out? (every layer that keeps some)
+    Unsent,
+    /// Is an answer to [`Event::Confirm`] missing? (reliable multicast and unicast)
+    Unconfirmed,
+    /// Does this line wait above the protocols, or is it closed? (entry layer, if so)
+    WaitsAbove(Option<Uuid>),
     /// Up to how many bytes are packets filled? (transport; `Answer::Bytes`)
     PacketSize,
     /// Who puts multicasts in order? (total order; `Answer::Members`)
@@ -373,8 +385,19 @@ pub enum Answer {
     },
     /// To `DeliveredUpTo`.
     Number(i64),
-    /// To `HeldForView`, `MulticastsWait` and `Offers`.
+    /// To `Unsent` and `Unconfirmed`; with nothing left there is no answer.
+    Rest(Rest),
+    /// To `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
     Held(bool),
+}
+
+/// What a leave has to wait for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rest {
+    /// Messages, or answers. It changes as long as something moves.
+    pub count: u64,
+    /// Who holds them up.
+    pub by: Vec<Uuid>,
 }
 
 /// How the agreement on stable messages stands.

@@ -105,6 +105,12 @@ pub const ALL: &[Code] = &[
         "if it lives: its host, or the network to it, is slower than failure detection allows",
     ),
     code(
+        "RG0309",
+        None,
+        "left, but the last messages may not have arrived",
+        "the named member is slow or gone; `send_and_wait` waits as long as you want",
+    ),
+    code(
         "RG0402",
         Some("JGRP000032"),
         "no physical address of a member is known",

@@ -287,7 +287,7 @@ impl Diagnose for TrySendError {
     }
 }
 
-/// A leave that was not confirmed.
+/// A leave that did not go as it should.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseError {
@@ -295,11 +295,21 @@ pub enum CloseError {
     /// out by failure detection.
     #[error("left without confirmation of the coordinator after {0:?}")]
     Unconfirmed(Duration),
+    /// Messages that were accepted may be lost: for two seconds a member gave no credit for them or did
+    /// not confirm them, or all of it took ten. The member is gone all the same.
+    #[error("left, but the last messages may not have arrived: blocked on {blocked_on}")]
+    Undelivered {
+        /// The names of those members.
+        blocked_on: String,
+    },
 }
 
 impl Diagnose for CloseError {
     fn code(&self) -> &'static str {
-        "RG0303"
+        match self {
+            CloseError::Unconfirmed(_) => "RG0303",
+            CloseError::Undelivered { .. } => "RG0309",
+        }
     }
 
     fn hint(&self) -> Option<String> {

@@ -447,6 +447,7 @@ mod tests {
             view: watch::Sender::default(),
             leading: watch::Sender::default(),
             ended: watch::Sender::new(Ended::Running),
+            undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
             stats: std::sync::Mutex::default(),
             blocked: std::sync::Mutex::default(),

@@ -39,8 +39,8 @@ pub(crate) fn cost_of(len: usize) -> u64 {
 const ROW: u64 = 256_000;
 
 /// Takes what a message carries, if it is a multicast and carries nothing but bytes.
-fn take_bare(op: Option<OpId>, message: &mut wire::Message) -> Option<Bytes> {
-    let plain = op.is_none() && message.dest.is_none() && message.flags.is_empty();
+fn take_bare(message: &mut wire::Message) -> Option<Bytes> {
+    let plain = message.dest.is_none() && message.flags.is_empty();
     match &mut message.body {
         wire::Body::Bytes(Some(payload)) if plain && !payload.is_empty() => {
             Some(std::mem::take(payload))
@@ -69,6 +69,8 @@ struct Window {
     waiting: u32,
     /// The most that `room` can ever be.
     max: u64,
+    /// The line waits above flow control, and with it messages that need no credit.
+    held: bool,
     limited_by: Option<Address>,
 }
 
@@ -177,18 +179,18 @@ impl Inbox {
         if state.phase != Phase::Open {
             return Attempt::Closed;
         }
-        if state.bytes > LIMIT {
+        if state.bytes > LIMIT || line == Line::Free && state.holds(&message) {
             return Attempt::Crowded(message);
         }
-        let op = match state.enter(line, cost, oversize) {
-            Ok(op) => op,
-            Err(by) => return Attempt::NoCredit(message, by),
-        };
+        if let Err(by) = state.enter(line, cost, oversize) {
+            return Attempt::NoCredit(message, by);
+        }
         state.bytes += cost;
-        match take_bare(op, &mut message) {
+        match take_bare(&mut message) {
             Some(payload) => state.push_bare(payload, cost),
             None => {
-                let send = app::Send { op, message, try_only: false, deadline: None, sync: None };
+                let send =
+                    app::Send { op: None, message, try_only: false, deadline: None, sync: None };
                 state.requests.push_back(Request::Send { send, line, cost, reply: None });
             }
         }
@@ -348,6 +350,7 @@ impl Inbox {
                 Line::Free => continue,
             };
             w.waiting = w.waiting.saturating_sub(p.answered);
+            w.held = p.room.as_ref().is_some_and(|r| !r.line_open);
             if !p.reachable {
                 w.room = 0;
                 if let (Line::Unicast(to), 0, 0) = (p.line, w.waiting, w.queued) {
@@ -393,6 +396,11 @@ impl State {
         self.requests.push_back(Request::Row { payloads: Vec::from([payload]), cost });
     }
 
+    fn holds(&self, message: &wire::Message) -> bool {
+        let to = message.dest.as_ref().and_then(wire::Address::uuid);
+        self.window(to.map_or(Line::Multicast, Line::Unicast)).is_some_and(|w| w.held)
+    }
+
     fn new_op(&mut self) -> OpId {
         self.next_op += 1;
         OpId(self.next_op - 1)
@@ -414,31 +422,19 @@ impl State {
         }
     }
 
-    /// Takes `cost` from the line's window. The call, if any, keeps others out until a message
-    /// larger than the window has gone.
-    fn enter(
-        &mut self,
-        line: Line,
-        cost: u64,
-        oversize: bool,
-    ) -> Result<Option<OpId>, Option<Address>> {
+    /// Takes `cost` from the line's window. An oversize message takes all of it.
+    fn enter(&mut self, line: Line, cost: u64, oversize: bool) -> Result<(), Option<Address>> {
         if line == Line::Free {
-            return Ok(None);
+            return Ok(());
         }
         let Some(w) = self.window_mut(line) else { return Err(None) };
         if w.waiting > 0 {
             return Err(w.limited_by);
         }
-        if cost <= w.room {
-            w.room -= cost;
+        if cost <= w.room || oversize && w.room > 0 && cost > w.max {
+            w.room = w.room.saturating_sub(cost);
             w.queued += cost;
-            return Ok(None);
-        }
-        if oversize && w.room > 0 && cost > w.max {
-            w.room = 0;
-            w.queued += cost;
-            w.waiting += 1;
-            return Ok(Some(self.new_op()));
+            return Ok(());
         }
         Err(w.limited_by)
     }

@@ -1,5 +1,6 @@
 //! What the handles of a channel and its driver have in common.
 
+use crate::error::CloseError;
 use crate::inbox::{Inbox, Line};
 use crate::leader::Leading;
 use crate::map::MapCopy;
@@ -13,7 +14,7 @@ use rgroups_core::{Primacy, PrimaryClaim, Time, Uuid};
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -78,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) view: watch::Sender<Watched>,
     pub(crate) leading: watch::Sender<Leading>,
     pub(crate) ended: watch::Sender<Ended>,
+    /// Set if the leave gave messages up.
+    pub(crate) undelivered: OnceLock<CloseError>,
     /// Names of members, as they are learned.
     pub(crate) names: watch::Sender<HashMap<Uuid, Arc<str>>>,
     pub(crate) stats: Mutex<Stats>,

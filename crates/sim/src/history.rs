@@ -162,6 +162,8 @@ pub enum What {
     },
     /// It was asked to leave.
     LeaveAsked,
+    /// Its leave has stopped waiting for these members to get its last messages.
+    Undelivered(Vec<Uuid>),
     /// It has left.
     Left {
         /// The coordinator let it go.

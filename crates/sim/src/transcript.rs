@@ -75,6 +75,7 @@ fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
         What::Started => write!(w, "starts"),
         What::Died { power_off: false } => write!(w, "killed"),
         What::Died { power_off: true } => write!(w, "power off"),
+        What::Undelivered(by) => write!(w, "gives up messages, blocked on {} members", by.len()),
         What::LeaveAsked => write!(w, "leaves"),
         What::Left { confirmed: true } => write!(w, "left"),
         What::Left { confirmed: false } => write!(w, "left without an answer"),

@@ -143,6 +143,9 @@ pub(crate) struct SimShape {
     /// Members have SEQUENCER and PRIMARY, and share a map (docs/map.md).
     #[arg(long)]
     pub(crate) maps: bool,
+    /// Applications send bursts of multicasts around every fault; those pass the layers in rows
+    #[arg(long)]
+    pub(crate) rows: bool,
     /// Members at the start.
     #[arg(long, default_value_t = 5)]
     pub(crate) members: usize,

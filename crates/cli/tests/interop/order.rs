@@ -106,8 +106,20 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
             match name.starts_with('J') {
                 true => at_java += lacks,
                 false => {
-                    let why = || format!("{what}: {name} lacks {lacks} of {}", from.name);
-                    assert!(lacks == 0 || says_so(m), "{}", why());
+                    for n in of.windows(2).flat_map(|w| w[0] + 1..w[1]) {
+                        let lacking = (from.name.clone(), n);
+                        let have: Vec<_> = heard
+                            .iter()
+                            .filter(|(_, all)| all.contains(&lacking))
+                            .map(|h| h.0)
+                            .collect();
+                        let java_alone =
+                            !have.is_empty() && have.iter().all(|h| h.starts_with('J'));
+                        assert!(
+                            java_alone && says_so(m),
+                            "{what}: {name} lacks {lacking:?}, {have:?} have it"
+                        );
+                    }
                     at_ours += lacks;
                 }
             }

@@ -21,6 +21,7 @@ pub(crate) mod pipe;
 #[cfg(test)]
 mod plan_tests;
 pub mod raw;
+mod room;
 #[cfg(test)]
 mod row_tests;
 

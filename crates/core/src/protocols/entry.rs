@@ -6,8 +6,11 @@
 //! (DECISIONS 11, 12). Without flow control nothing ever waits here.
 
 mod lines;
+mod lingering;
 mod rpc;
 mod services;
+
+pub use lingering::LONGEST_LINGER;
 
 use crate::app::{self, StateEnd, StateFailure, SyncRequest};
 use crate::event::Room;
@@ -17,15 +20,16 @@ use crate::rpc::calls::{Calls, REQUEST};
 use crate::rpc::serving::Serving;
 use crate::wire::{Address, Hints, ProtId};
 use crate::{
-    Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, GroupChange, Interests, Message, OpId,
-    Pool, Primacy, Protocol, Query, Row, RowFlow, SendRefusal, SendToken, Spec, Time, TimerKey,
-    Uuid,
+    Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, Group, GroupChange, Interests, Message,
+    OpId, Pool, Primacy, Protocol, Query, Row, RowFlow, SendRefusal, SendToken, Spec, Time,
+    TimerKey, Uuid,
 };
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 use lines::{LineKey, Lines, To, Waiting, held_up_by, key_of, new_first, room, subset};
+use lingering::{LINGER, Lingering};
 
 crate::attributes! {
     /// The top layer.
@@ -60,6 +64,9 @@ pub struct Entry {
     window_full: bool,
     /// How long a multicast and a unicast may wait before the call fails, if it is to fail.
     patience: [Option<Duration>; 2],
+    /// To whom (`None`: all) something was sent of which nobody is told whether it has arrived.
+    addressed: BTreeSet<Option<Uuid>>,
+    lingering: Option<Lingering>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +88,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 /// What was let down was taken: perhaps there is room for more.
 const RETRY: TimerKey = TimerKey(u64::MAX - 1);
 
-/// Reports; every other timer but [`RETRY`] is the deadline of the call of that number.
+/// Reports; every other timer but [`RETRY`] and [`LINGER`] is the deadline of the call of that number.
 const REPORT: TimerKey = TimerKey(u64::MAX);
 
 impl Entry {
@@ -101,6 +108,8 @@ impl Entry {
             told_pending: false,
             window_full: false,
             patience: [None; 2],
+            addressed: BTreeSet::new(),
+            lingering: None,
         }
     }
 
@@ -122,6 +131,9 @@ impl Entry {
         msg.token = token;
         if let (Some(op), Some(at)) = (send.op, deadline) {
             cx.arm(TimerKey(op.0), at);
+        }
+        if msg.sync.is_none() {
+            self.addressed.insert(msg.dest.as_ref().and_then(Address::uuid));
         }
         self.enter(msg, send.try_only, cx);
     }
@@ -333,8 +345,8 @@ impl Entry {
                 self.refuse_waiting(call, cx);
             }
             (_, Some(claim)) if claim.must_leave() && self.state == State::Open => {
-                self.close(cx);
-                cx.raise(Dir::Down, Event::Disconnect);
+                // A minority is not to go on sending.
+                self.leave(cx);
             }
             _ => self.retry(cx),
         }
@@ -363,12 +375,6 @@ impl Entry {
             None => cx.disarm(REPORT),
         }
     }
-
-    fn close(&mut self, cx: &mut Cx<'_>) {
-        self.state = State::Closed;
-        self.remote_calls.close(cx);
-        self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);
-    }
 }
 
 impl Protocol for Entry {
@@ -393,7 +399,7 @@ impl Protocol for Entry {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.close(cx);
+        self.shut(cx);
     }
 
     /// A row goes down as a whole if each of its messages would go down at once.
@@ -403,6 +409,7 @@ impl Protocol for Entry {
         if !open || self.waiting.contains_key(&key) || row.longest() as u64 > LARGEST {
             return RowFlow::Apart;
         }
+        self.addressed.insert(None);
         let room = self.room(key, row.longest() as u64, cx);
         let own = match cx.ask_below(&Query::OwnRoom) {
             Some(Answer::Bytes(left)) => left,
@@ -450,7 +457,7 @@ impl Protocol for Entry {
                 self.state = State::Joining;
                 self.window_full = false;
             }
-            (Dir::Down, Event::Disconnect) => self.close(cx),
+            (Dir::Down, Event::Disconnect) => return self.close(cx),
             (Dir::Up, Event::View(view)) => {
                 if self.state == State::Joining {
                     self.state = State::Open;
@@ -458,6 +465,7 @@ impl Protocol for Entry {
                 }
                 self.remote_calls.install(view, cx);
                 self.serving.install(view);
+                self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
                 let gone = |(to, _): LineKey, w: &Waiting| {
                     let named = match &to {
                         To::One(member) => core::slice::from_ref(member),
@@ -487,6 +495,7 @@ impl Protocol for Entry {
                 self.rearm(cx);
             }
             RETRY => self.retry(cx),
+            LINGER => self.linger(cx),
             TimerKey(op) => self.withdraw(OpId(op), true, cx),
         }
     }
@@ -501,12 +510,20 @@ impl Protocol for Entry {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        let pending = !self.calls.is_empty();
+        let pending = !self.calls.is_empty() || self.lingering.is_some();
         if pending != self.told_pending {
             self.told_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
             cx.raise(Dir::Down, Event::CallsPending(pending));
         }
+    }
+
+    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
+        let Query::WaitsAbove(dest) = q else { return None };
+        let to = dest.map_or(To::All, To::One);
+        let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
+        (waits || self.state == State::Closed || self.window_full && to == To::All)
+            .then_some(Answer::Held(true))
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

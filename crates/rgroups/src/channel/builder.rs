@@ -215,6 +215,7 @@ impl ChannelBuilder {
             view: watch::Sender::default(),
             leading: watch::Sender::default(),
             ended: watch::Sender::new(Ended::Running),
+            undelivered: std::sync::OnceLock::new(),
             names: watch::Sender::default(),
             stats: Mutex::default(),
             blocked: Mutex::default(),

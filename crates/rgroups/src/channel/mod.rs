@@ -237,7 +237,8 @@ impl Channel {
         self.shared().inbox.is_open()
     }
 
-    /// Leaves properly: sends what was accepted, tells the coordinator, waits until it confirms.
+    /// Leaves properly: sends what was accepted, waits until its receivers have it (else
+    /// [`CloseError::Undelivered`]), tells the coordinator, waits until it confirms.
     /// When it returns, all sockets of the member are closed, also with an error. All handles are
     /// closed with it; calls that wait are answered with "closed".
     ///
@@ -248,7 +249,11 @@ impl Channel {
         self.shared().inbox.close();
         let mut ended = self.shared().ended.subscribe();
         // The sender lives in `self`, so the wait ends with the value.
-        match ended.wait_for(|e| *e != Ended::Running).await.map(|e| *e) {
+        let how = ended.wait_for(|e| *e != Ended::Running).await.map(|e| *e);
+        if let Some(error) = self.shared().undelivered.get() {
+            return Err(error.clone());
+        }
+        match how {
             Ok(Ended::Unconfirmed) => Err(CloseError::Unconfirmed(began.elapsed())),
             Ok(Ended::Confirmed | Ended::Running) | Err(_) => Ok(()),
         }

@@ -23,8 +23,7 @@ use crate::{Address, View};
 use rgroups_core::map::Keeper;
 use rgroups_core::node::{Node, RawEvent, RawOp};
 use rgroups_core::{
-    Answer, AppEvent, Command, Consumed, Delivery, OpId, Pool, PrimaryClaim, Query, Row,
-    SendResult, Time, Uuid, app,
+    AppEvent, Command, Consumed, Delivery, OpId, PrimaryClaim, Row, SendResult, Time, Uuid, app,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -227,6 +226,7 @@ impl Member {
                 let how = if confirmed { Ended::Confirmed } else { Ended::Unconfirmed };
                 self.flush_and_end(now, how);
             }
+            AppEvent::Undelivered { by } => report::undelivered(&self.shared, &by),
             AppEvent::MayHaveNoRsvp { member } => {
                 report::may_have_no_rsvp(&self.shared, Address(member));
             }
@@ -424,12 +424,13 @@ impl Member {
                 Line::Free => continue,
             };
             let stack = self.node.stack();
-            let room = match stack.ask(&Query::Room { dest, oob: false, bytes: 0 }) {
-                Some(Answer::Room(r)) => Some(r),
-                _ => None,
-            };
+            let room = self.node.room(dest);
             let reachable = dest.is_none_or(|to| stack.group().is_member(to));
-            let max = if reachable { self.max_of(line) } else { 0 };
+            let max = if reachable {
+                *self.max.entry(line).or_insert_with(|| self.node.most_room(dest))
+            } else {
+                0
+            };
             // As long as a line is low it is looked at every turn.
             if dest.is_some() && reachable && room.as_ref().is_some_and(|r| r.credit < max / 2) {
                 self.touched.insert(line);
@@ -455,23 +456,6 @@ impl Member {
         let Some(coordinator) = coordinator else { return };
         let primacy = self.node.stack().group().primary.map(|c| c.at(now));
         self.shared.leading.send_if_modified(|l| l.set(coordinator, primacy));
-    }
-
-    /// The most credit that a line can have; asked for once in a view.
-    fn max_of(&mut self, line: Line) -> u64 {
-        let stack = self.node.stack();
-        *self.max.entry(line).or_insert_with(|| {
-            let pool = if line == Line::Multicast { Pool::Multicast } else { Pool::Unicast };
-            let Some(Answer::Credits(accounts)) = stack.ask(&Query::Credits(pool)) else {
-                return u64::MAX;
-            };
-            let concerned = |peer: Uuid| match line {
-                Line::Unicast(to) => peer == to,
-                Line::Multicast | Line::Free => true,
-            };
-            let max = accounts.iter().filter(|a| concerned(a.peer)).map(|a| a.max).min();
-            max.unwrap_or(u64::MAX)
-        })
     }
 
     fn count(&mut self, now: Time) {

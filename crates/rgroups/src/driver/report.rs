@@ -1,6 +1,7 @@
 //! What a member says about itself.
 
 use crate::Address;
+use crate::error::CloseError;
 use crate::shared::Shared;
 use crate::stats::{Credit, Heard, Inspection, Stability, Suspicion, Window};
 use rgroups_core::event::CreditAccount;
@@ -195,6 +196,16 @@ pub(crate) fn tail_unknown(shared: &Shared, of: &[Address]) {
         "excluded, and whether all that stay have the same last messages of them is not known: {}",
         shared.labels(of)
     );
+}
+
+/// Says that the leave does not wait for its messages any longer, also to whoever closes.
+pub(crate) fn undelivered(shared: &Shared, by: &[core::Uuid]) {
+    let by: Vec<Address> = by.iter().copied().map(Address).collect();
+    let error = shared
+        .undelivered
+        .get_or_init(|| CloseError::Undelivered { blocked_on: shared.labels(&by) });
+    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
+    tracing::warn!(cluster, member, code = "RG0309", "{error}");
 }
 
 /// Says that a change of the view is not synchronous, although this member wants that.

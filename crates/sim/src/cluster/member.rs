@@ -1,5 +1,6 @@
 //! A node of the cluster: the machine it runs on, and the process that runs there at the moment.
 
+use super::admission::Admission;
 use super::calls::{Handling, Nested};
 use super::maps::SharedMap;
 use super::state::{Piece, Provision, Question, Reading};
@@ -49,6 +50,7 @@ pub(super) struct Process {
     /// Bytes of datagrams in `inbox`.
     datagram_bytes: usize,
     pub(super) commands: VecDeque<Command>,
+    pub(super) admission: Admission,
     /// Delivered to the application and not consumed.
     pub(super) unread: VecDeque<Unread>,
     pub(super) consumption_planned: bool,
@@ -98,6 +100,7 @@ impl Process {
             inbox: VecDeque::new(),
             datagram_bytes: 0,
             commands: VecDeque::new(),
+            admission: Admission::default(),
             unread: VecDeque::new(),
             consumption_planned: false,
             consumed: Vec::new(),

@@ -9,6 +9,7 @@
 //! cluster.partition(&[&["A"], &["B"]]);
 //! ```
 
+mod admission;
 mod calls;
 mod copies;
 mod counting;
@@ -55,6 +56,9 @@ pub struct Settings {
     pub plan: StackPlan,
     /// Every application has a copy of one map, and begins with the state of another.
     pub map: bool,
+    /// Multicasts that have credit are admitted at once and enter the stack in rows, as in a channel.
+    /// Otherwise the stack answers each.
+    pub rows: bool,
     /// The network.
     pub link: Link,
     /// The kernels.
@@ -82,6 +86,7 @@ impl Settings {
             seed,
             plan,
             map: false,
+            rows: false,
             link: Link::lan(),
             kernel: Kernel::default(),
             turn_delay: Duration::from_micros(20),

@@ -4,7 +4,7 @@ use super::calls::is_call;
 use super::copies::Way;
 use super::member::{Appetite, Unread};
 use super::objects::is_use;
-use super::{Cluster, Happening};
+use super::{Cluster, Happening, admission};
 use crate::addresses;
 use crate::connections::{Exit, Life};
 use crate::history::{MessageId, What};
@@ -13,7 +13,7 @@ use crate::panics;
 use crate::payload;
 use bytes::Bytes;
 use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
-use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, Time, Trace};
+use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, SendResult, Time, Trace};
 
 /// On connections the length goes before the packet.
 const LENGTH_PREFIX: usize = 4;
@@ -27,7 +27,7 @@ enum Ending {
 
 impl Cluster {
     pub(super) fn turn(&mut self, life: Life) {
-        let now = self.now;
+        let (now, rows) = (self.now, self.settings.rows);
         let Some(member) = self.member_of(life) else { return };
         let local = member.drift.local(now);
         let Some(process) = member.process.as_mut() else { return };
@@ -38,9 +38,14 @@ impl Cluster {
         if process.frozen {
             return;
         }
-        let commands = std::mem::take(&mut process.commands);
+        let mut commands = std::mem::take(&mut process.commands);
         let consumed = std::mem::take(&mut process.consumed);
         let inbox = process.take_inbox();
+        if rows {
+            for op in process.admission.admit(&process.node, &mut commands) {
+                self.record(Some(life), What::Resolved(message_of(op), SendResult::Sent));
+            }
+        }
         for command in &commands {
             match command {
                 Command::Call(call) => self.call_begins(life, call.op),
@@ -60,9 +65,7 @@ impl Cluster {
             for event in inbox {
                 node.receive(local, event);
             }
-            for command in commands {
-                node.submit(local, command);
-            }
+            admission::submit(node, local, commands);
             node.advance(local, false);
             node.end_turn(local);
         });
@@ -181,6 +184,7 @@ impl Cluster {
                 return None;
             }
             AppEvent::NotUniform => What::NotUniform,
+            AppEvent::Undelivered { by } => What::Undelivered(by),
             AppEvent::View(v) => What::View(v),
             AppEvent::Resolved { op, result } if is_use(op) => {
                 self.used(life, op, result);
@@ -195,7 +199,10 @@ impl Cluster {
                 self.requested(life, local, &request);
                 return None;
             }
-            AppEvent::Resolved { op, result } => What::Resolved(message_of(op), result),
+            AppEvent::Resolved { op, result } => {
+                self.member_of(life)?.process.as_mut()?.admission.answered(op);
+                What::Resolved(message_of(op), result)
+            }
             AppEvent::Blocked { op, by, .. } => What::Blocked(op.map(message_of), by),
             AppEvent::Suspected(s) => What::ToldOfSuspect(s.member),
             AppEvent::Rejoining { reason } => What::Rejoining(reason),

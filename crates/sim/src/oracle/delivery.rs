@@ -85,7 +85,7 @@ impl Course {
     }
 
     /// Whether `other` was in the view all the time, and no merge came in between.
-    fn one_epoch(&self, other: Uuid, from: usize, to: usize) -> bool {
+    pub(super) fn one_epoch(&self, other: Uuid, from: usize, to: usize) -> bool {
         self.view_at(from).is_some_and(|v| v.contains(other))
             && self.views_between(from, to).iter().all(|(_, v)| v.contains(other) && !v.is_merge())
     }

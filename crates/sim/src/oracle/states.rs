@@ -149,7 +149,9 @@ fn twice(h: &History, l: Life) -> Option<Violation> {
     for (_, f) in h.facts_of(l) {
         match &f.what {
             What::StateTaken(state) => known = state.iter().copied().collect(),
-            What::Delivered { message, multicast: true, .. } if !known.insert(*message) => {
+            What::Delivered { message, multicast: true, .. }
+                if h.message(*message).reliable && !known.insert(*message) =>
+            {
                 return Some(by(h, "I2", l, &format!("#{} twice, at {}", message.0, f.at)));
             }
             _ => {}

@@ -29,6 +29,7 @@ pub(super) fn check(
     let mut found = Vec::new();
     if let Some(rest) = h.phase(Phase::AtRest) {
         found.extend(promises.kept_until(rest));
+        found.extend(promises.kept_by_leavers(rest));
     }
     if let Some(bounds) = &c.bounds {
         found.extend(promises.kept_in_time(&Faults::of(h), bounds));
@@ -83,6 +84,38 @@ impl Promises<'_> {
         let alive = alive_at(self.h, rest);
         let due = self.accepted.iter().filter(|(_, at)| **at < rest);
         due.flat_map(|(m, at)| self.broken(*m, *at, rest, &alive, "never delivered")).collect()
+    }
+
+    /// What a member had accepted when it closed arrives too, unless it says otherwise.
+    fn kept_by_leavers(&self, rest: usize) -> Vec<Violation> {
+        let h = self.h;
+        let closed = |life: Life| {
+            let silent = !h.facts_of(life).any(|(_, f)| matches!(f.what, What::Undelivered(_)));
+            let (end, _) =
+                h.facts_of(life).find(|(_, f)| matches!(f.what, What::Left { confirmed: true }))?;
+            Some((life, (h.departure_of(life).filter(|at| silent && *at < rest)?, end)))
+        };
+        let closed: BTreeMap<Life, (usize, usize)> = h.all_lives().filter_map(closed).collect();
+        let (alive, mut found) = (alive_at(h, rest), Vec::new());
+        for (m, at) in self.accepted {
+            let sent = h.message(*m);
+            let Some((asked, end)) = closed.get(&sent.sender) else { continue };
+            if !sent.reliable || sent.sync.is_some() || at > asked {
+                continue;
+            }
+            let sender = &self.lives[sent.sender.0];
+            for to in alive.iter().map(|l| &self.lives[l.0]) {
+                if !self.delivered.contains_key(&(to.life, *m))
+                    && (sent.to.is_none() || sent.names(to.id))
+                    && stay_together(sender, to, *at, *asked)
+                    && sender.one_epoch(to.id, *at, *end)
+                    && !(self.in_total_order && is_lost_with_sequencer(h, *m, to.life, *at, rest))
+                {
+                    found.push(violation(h, "A14", to.life, *m, "lost by a leave, without a word"));
+                }
+            }
+        }
+        found
     }
 
     /// Flow control delays a message before it is admitted, so the time begins with that; but of a
@@ -258,6 +291,21 @@ mod tests {
             install(&mut h, life, 3, A, &[A, B, C]);
         }
         h
+    }
+
+    #[test]
+    fn a_message_that_a_leave_loses_without_a_word_breaks_a14() {
+        for (says_so, broken) in [(false, &["A14"][..]), (true, &[])] {
+            let mut h = together();
+            send(&mut h, A, Some(B));
+            push(&mut h, A, What::LeaveAsked);
+            if says_so {
+                push(&mut h, A, What::Undelivered(vec![id(B)]));
+            }
+            push(&mut h, A, What::Left { confirmed: true });
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(found(&h), broken);
+        }
     }
 
     #[test]

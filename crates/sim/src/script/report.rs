@@ -66,6 +66,7 @@ fn is_significant(f: &Fact) -> bool {
         | What::AnswersCall(..)
         | What::Died { .. }
         | What::LeaveAsked
+        | What::Undelivered(_)
         | What::Frozen(_)
         | What::Slowed(_)
         | What::Consumes(_)

@@ -1,5 +1,6 @@
 //! Drawing a configuration: everything that a run does is decided here, before it starts.
 
+mod bursts;
 mod shared;
 
 use super::plan::Tuning;
@@ -162,6 +163,10 @@ impl Configuration {
         tuning.uniform = task.is_ordered() && draw.rng.chance(0.5);
         if task.maps {
             draw.changing();
+        }
+        if task.rows {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0009);
+            draw.bursts();
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);

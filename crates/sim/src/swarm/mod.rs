@@ -157,6 +157,8 @@ pub struct Task {
     pub locks: bool,
     /// The stack has SEQUENCER and a PRIMARY that refuses, and applications share a map.
     pub maps: bool,
+    /// Applications send bursts of multicasts around every fault, and those pass the layers in rows.
+    pub rows: bool,
     /// A deliberately wrong protocol, by name (feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -178,13 +180,14 @@ impl Task {
             states: false,
             locks: false,
             maps: false,
+            rows: false,
             mutant: None,
         }
     }
 
     /// All that a swarm has: every profile as it is, and those in which it matters most with
     /// synchronous sends, with PRIMARY, with view synchrony, with total order, with calls of methods,
-    /// with counters, with states, with locks, with a map, and with windows in place of credits.
+    /// with counters, with states, with locks, with a map, with rows, and with windows in place of credits.
     #[must_use]
     pub fn all(members: usize) -> Vec<Task> {
         let of = |profile| Task::new(profile, members);
@@ -205,6 +208,12 @@ impl Task {
             .chain(changes.map(|p| Task { locks: true, ..of(p) }))
             .chain(changes.map(|p| Task { maps: true, ..of(p) }))
             .chain(windows.map(|p| Task { stack: Stack::Windows, ..of(p) }))
+            .chain(states.map(|p| Task { rows: true, ..of(p) }))
+            .chain(states.map(|p| Task { rows: true, order: true, ..of(p) }))
+            .chain([
+                Task { rows: true, states: true, ..of(Profile::Mixed) },
+                Task { rows: true, stack: Stack::Windows, ..of(Profile::Mixed) },
+            ])
             .collect()
     }
 
@@ -250,9 +259,10 @@ impl Task {
         let counters = if self.counters { " --counters" } else { "" };
         let locks = if self.locks { " --locks" } else { "" };
         let maps = if self.maps { " --maps" } else { "" };
+        let rows = if self.rows { " --rows" } else { "" };
         let (profile, members) = (self.profile, self.members);
         format!(
-            "rgroups sim replay {seed} --profile {profile} --members {members}{stack}{sends}{primary}{vsync}{order}{calls}{counters}{states}{locks}{maps}{mutant}"
+            "rgroups sim replay {seed} --profile {profile} --members {members}{stack}{sends}{primary}{vsync}{order}{calls}{counters}{states}{locks}{maps}{rows}{mutant}"
         )
     }
 }

@@ -225,6 +225,7 @@ impl Run {
         let settings = Settings {
             link: c.link,
             map: c.task.maps,
+            rows: c.task.rows,
             keep_lines,
             coverage: true,
             ..Settings::new(c.seed, plan)

@@ -263,7 +263,7 @@ impl Protocol for Counter {
             (Dir::Down, Event::Withdraw { op, .. }) if self.asking.withdraw(*op, cx) => {
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Disconnect) => self.asking.close(cx),
+            (Dir::Down, Event::Closing | Event::Disconnect) => self.asking.close(cx),
             (Dir::Up, Event::View(view)) => self.install(view, cx),
             (Dir::Up, Event::Primary(primacy)) => {
                 if *primacy == Primacy::No {

@@ -1,9 +1,9 @@
 //! Calls of methods, as far as they concern the order of messages and the state of the channel.
 
 use super::{Entry, LARGEST, State, outside};
-use crate::rpc::{Call, CallAnswer, MAX_CALLS};
+use crate::rpc::{Call, CallAnswer, MAX_CALLS, Wait};
 use crate::wire::header::CorrelatorKind;
-use crate::wire::{Header, ProtId};
+use crate::wire::{Address, Header, ProtId};
 use crate::{Batch, Consumed, Cx, Dir, Event, OpId, Primacy, SendRefusal, TimerKey};
 use alloc::vec::Vec;
 
@@ -17,11 +17,15 @@ impl Entry {
             return cx.resolve(token, Err(why));
         }
         cx.arm(TimerKey(op.0), until);
+        let unanswered = call.wait == Wait::None;
         for mut request in self.remote_calls.begin(token, call, cx) {
             let size = request.length() as u64;
             if size > LARGEST {
                 cx.discard(&mut request, SendRefusal::TooLarge { size, limit: LARGEST });
             } else {
+                if unanswered {
+                    self.addressed.insert(request.dest.as_ref().and_then(Address::uuid));
+                }
                 self.enter(request, false, cx);
             }
         }
@@ -82,6 +86,8 @@ impl Entry {
             };
             match header.kind {
                 CorrelatorKind::Request => {
+                    // For the answer.
+                    self.addressed.insert(Some(from));
                     if let Some(own) = self.serving.request(from, &header, m, cx) {
                         self.remote_calls.answered(from, own.id, own.answer, cx);
                     }

@@ -10,6 +10,7 @@ use super::line::{Class, Line, Waiting};
 use super::shares::REVIEW;
 use super::whole::RefusedWhole;
 use super::{FlowSettings, SlowMember};
+use crate::event::Rest;
 use crate::protocols::stable::who_holds_back;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
@@ -207,6 +208,10 @@ impl Protocol for FlowControl {
             Query::Room { dest, oob, bytes } if dest.is_some() == (self.pool == Pool::Unicast) => {
                 let class = if *oob { Class::Oob } else { Class::Regular };
                 Some(Answer::Room(self.room(*dest, class, *bytes as u64, group.local)))
+            }
+            Query::Unsent if self.waiting_messages > 0 => {
+                let by = self.all_blockers(group.local).collect();
+                Some(Answer::Rest(Rest { count: self.waiting_messages, by }))
             }
             Query::Credits(pool) if *pool == self.pool => {
                 let one = |(m, a): (&Uuid, &Account)| self.gauge(*m, a, group.local);

@@ -294,7 +294,7 @@ impl Protocol for Lock {
                 self.settle_own(cx);
                 return if ours { Flow::Stop } else { Flow::Pass };
             }
-            (Dir::Down, Event::Disconnect) => self.holding.close(cx),
+            (Dir::Down, Event::Closing | Event::Disconnect) => self.holding.close(cx),
             (Dir::Up, Event::View(view)) => self.install(view, cx),
             (Dir::Up, Event::Primary(_)) => {
                 self.holding.primacy_changed(cx);

@@ -5,7 +5,7 @@
 //! these; the application hears after one second who it is waiting for. Unlike flow control this
 //! makes no difference between regular and out-of-band messages, because both need a number.
 
-use crate::event::Room;
+use crate::event::{Rest, Room};
 use crate::protocols::flow::{RefusedWhole, fragment_of};
 use crate::wire::Hints;
 use crate::{
@@ -76,6 +76,12 @@ impl Backlog {
     /// Whether nothing waits for this destination.
     pub(super) fn is_empty(&self, dest: Option<Uuid>) -> bool {
         !self.lines.contains_key(&dest)
+    }
+
+    /// What waits, if anything. `by`: who holds a line up.
+    pub(super) fn unsent(&self, by: impl FnOnce(Option<Uuid>) -> Vec<Uuid>) -> Option<Rest> {
+        let dest = self.lines.keys().next()?;
+        Some(Rest { count: self.messages, by: by(*dest) })
     }
 
     /// Whether no more is to be let down.

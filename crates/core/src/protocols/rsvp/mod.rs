@@ -171,7 +171,7 @@ impl Protocol for Rsvp {
             }
             (Dir::Up, Event::SyncArrived { from, id }) => self.arrived(*from, *id, cx),
             (Dir::Up, Event::SyncCovered { id, by }) => self.covered(*id, *by, cx),
-            (Dir::Down, Event::Disconnect) => {
+            (Dir::Down, Event::Closing | Event::Disconnect) => {
                 self.close(cx);
                 self.close_flushes(cx);
             }

@@ -17,7 +17,6 @@
 
 mod delivering;
 mod forwarding;
-mod leaving;
 mod ordering;
 mod rows;
 mod seen;
@@ -25,7 +24,7 @@ mod seen;
 mod tests;
 mod uniform;
 
-use crate::event::Room;
+use crate::event::{Rest, Room};
 use crate::protocols::flow::RefusedWhole;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Flags, Header, Hints, ProtId};
@@ -38,7 +37,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use delivering::Delivering;
 use forwarding::{Own, Pace};
-use leaving::{LEAVE, Leave};
 use ordering::{Forwarded, Ordering};
 use uniform::{ADVANCE, Uniform};
 
@@ -68,7 +66,7 @@ const REPEAT: TimerKey = TimerKey(0);
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
 /// Payload bytes and messages that may wait here; more waits above.
-const MOST_WAITING_BYTES: u64 = 2_000_000;
+pub(crate) const MOST_WAITING_BYTES: u64 = 2_000_000;
 const MOST_WAITING: usize = 2000;
 
 /// Total order.
@@ -85,7 +83,6 @@ pub struct Sequencer {
     in_line: Option<InLine>,
     next_key: u64,
     refused: RefusedWhole,
-    leave: Option<Leave>,
     /// The layers above may wait for room.
     was_full: bool,
     counters: Counters,
@@ -138,7 +135,6 @@ impl Sequencer {
             in_line: None,
             next_key: 1,
             refused: RefusedWhole::default(),
-            leave: None,
             was_full: false,
             counters: Counters::default(),
         }
@@ -171,7 +167,6 @@ impl Sequencer {
             }
         }
         self.tell_of_room(cx);
-        self.leave_if_done(cx);
     }
 
     /// Whoever saw that there is no room is told when there is some again.
@@ -336,7 +331,6 @@ impl Protocol for Sequencer {
         }
         self.uniform = Uniform::new(self.config.uniform);
         self.view = None;
-        self.leave = None;
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
@@ -374,7 +368,6 @@ impl Protocol for Sequencer {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Disconnect) if self.leaves_later(cx) => return Flow::Stop,
             (Dir::Down, Event::Withdraw { op, expired }) => self.withdraw(*op, *expired, cx),
             _ => {}
         }
@@ -383,12 +376,10 @@ impl Protocol for Sequencer {
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
         match key {
-            LEAVE => self.leave_now(cx),
             ADVANCE => {
                 if let Some(view) = &self.view {
                     self.uniform.advance(view, cx);
                 }
-                self.leave_if_done(cx);
             }
             _ => self.repeat(cx),
         }
@@ -418,13 +409,20 @@ impl Protocol for Sequencer {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
+    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
         match q {
             Query::Room { dest: None, oob: false, .. } if self.view.is_some() => {
                 Some(Answer::Room(self.room()))
             }
             Query::DeliveredUpTo { of, multicast: true } if self.sequencer() == Some(*of) => {
                 self.uniform.delivered().map(Answer::Number)
+            }
+            Query::Unsent if self.own.len() > 0 || self.uniform.holds(group.local) => {
+                let by = match &self.in_line {
+                    Some(line) => line.by.clone(),
+                    None => self.sequencer().into_iter().collect(),
+                };
+                Some(Answer::Rest(Rest { count: self.own.len() as u64, by }))
             }
             Query::Sequencer => Some(Answer::Members(self.sequencer().into_iter().collect())),
             Query::DeliveredAhead if self.uniform.is_overtaken() => {

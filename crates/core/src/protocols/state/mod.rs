@@ -221,7 +221,7 @@ impl Protocol for StateTransfer {
                 Flow::Stop
             }
             (Dir::Down, Event::Withdraw { op, .. }) => self.withdraw_fetch(*op, cx),
-            (Dir::Down, Event::Disconnect) => {
+            (Dir::Down, Event::Closing | Event::Disconnect) => {
                 self.close(cx);
                 Flow::Pass
             }

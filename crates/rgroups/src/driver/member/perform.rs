@@ -5,6 +5,7 @@ use crate::channel::LEAVE_TIMEOUT;
 use crate::inbox::{Line, Request};
 use crate::net::faults::Faults;
 use crate::shared::Ended;
+use rgroups_core::protocols::entry::LONGEST_LINGER;
 use rgroups_core::protocols::lock::{LockCall, LockWait};
 use rgroups_core::{Command, Time};
 
@@ -22,9 +23,8 @@ impl Member {
         match request {
             Request::Send { send, line, cost: _, reply } => {
                 // The line of multicasts is looked at in every turn.
-                if line != Line::Multicast {
-                    self.touched.insert(line);
-                }
+                self.touched
+                    .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(Line::Unicast));
                 let payload = send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
                 self.stats.payload_sent += payload;
                 match send.op {
@@ -40,7 +40,7 @@ impl Member {
             }
             Request::Command(Command::Disconnect) => {
                 if matches!(self.phase, Phase::Running) {
-                    self.phase = Phase::Leaving { by: now + LEAVE_TIMEOUT };
+                    self.phase = Phase::Leaving { by: now + LONGEST_LINGER + LEAVE_TIMEOUT };
                     self.node.submit(now, Command::Disconnect);
                 }
             }

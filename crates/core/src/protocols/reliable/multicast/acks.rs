@@ -10,7 +10,7 @@ use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
 use super::super::window::Window;
 use super::ReliableMulticast;
-use crate::event::Room;
+use crate::event::{Rest, Room};
 use crate::protocols::suspensions::Suspensions;
 use crate::wire::{self, Body, Flags, Header, header::NakAckHeader};
 use crate::{
@@ -86,6 +86,11 @@ impl Acks {
         // If nobody is behind, this member keeps everything for a view or a merge.
         let own = self.own.ackable(window.delivered(), None) <= low || behind.clone().count() == 0;
         own.then_some(local).into_iter().chain(behind).collect()
+    }
+
+    /// What was accepted and waits for room in the window.
+    pub(super) fn unsent(&self, window: &Window, local: Uuid) -> Option<Rest> {
+        self.backlog.unsent(|_| self.blockers(window, local))
     }
 
     /// Whether nobody else lacks anything up to `seqno`.

@@ -14,6 +14,7 @@ impl ReliableMulticast {
             Event::View(v) => self.install(v, cx),
             Event::Freeze { view, synchronous } => self.freeze(view, *synchronous, cx),
             Event::Thaw => self.thaw(cx),
+            Event::Confirm(None) => self.ask_to_confirm(cx),
             Event::ViewOvertaken => self.repair.hurry(cx.now),
             Event::BecomeServer => self.become_server(cx),
             Event::SetDigest(d) => {

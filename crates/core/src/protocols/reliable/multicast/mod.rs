@@ -13,6 +13,7 @@ mod announce;
 mod config;
 mod digests;
 mod early;
+mod farewell;
 mod receive;
 pub(super) mod repair;
 mod rows;
@@ -39,6 +40,7 @@ use alloc::vec::Vec;
 use announce::{ANNOUNCE, Own};
 use config::Purging;
 use early::{Early, Heard};
+use farewell::Farewell;
 use repair::{REPAIR, Repair};
 use serve::Resent;
 
@@ -59,6 +61,7 @@ pub struct ReliableMulticast {
     resent: Resent,
     served: Served,
     repair: Repair,
+    farewell: Option<Farewell>,
     parking: Parking,
     schedule: Schedule,
     requests: retransmit::Counters,
@@ -123,6 +126,7 @@ impl ReliableMulticast {
             resent: Resent::default(),
             served: Served::default(),
             repair: Repair::default(),
+            farewell: None,
             parking: Parking::default(),
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
@@ -308,6 +312,8 @@ impl Protocol for ReliableMulticast {
             }
             Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
+            Query::Unsent => self.unsent(group).map(Answer::Rest),
+            Query::Unconfirmed => self.unconfirmed().map(Answer::Rest),
             Query::OwnRoom => self.own_room(group).map(Answer::Bytes),
             Query::Room { dest: None, bytes, .. } => {
                 self.room(*bytes as u64, group.local).map(Answer::Room)

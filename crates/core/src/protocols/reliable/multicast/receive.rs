@@ -157,6 +157,10 @@ impl ReliableMulticast {
         let (mut regular, mut oob) = (Batch::new(src, true, false), Batch::new(src, true, true));
         batch.retain(|m| match header(m, id) {
             None => true,
+            Some(NakAckHeader::HighestSeqno(n)) => {
+                self.hear_farewell(src, *n, m, cx);
+                false
+            }
             Some(NakAckHeader::XmitReq(of)) => {
                 let of = of.as_ref().and_then(crate::wire::Address::uuid);
                 self.serve(src, of, m, cx);

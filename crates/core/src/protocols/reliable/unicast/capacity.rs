@@ -5,7 +5,7 @@
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
 use super::{ReceiveConnection, ReliableUnicast};
-use crate::event::Room;
+use crate::event::{Rest, Room};
 use crate::{
     Batch, Consumed, Cx, Duration, Event, Flow, Group, Message, Pool, Query, SendRefusal, Uuid,
     View, tag,
@@ -235,5 +235,10 @@ impl ReliableUnicast {
         let bounds = self.bounds.as_ref()?;
         let free = self.free(bounds, peer, group);
         Some(bounds.backlog.room(Some(peer), free, length, || only(Some(peer))))
+    }
+
+    /// What was accepted and waits for room in a window.
+    pub(super) fn unsent(&self) -> Option<Rest> {
+        self.bounds.as_ref()?.backlog.unsent(only)
     }
 }

@@ -292,6 +292,7 @@ impl Protocol for ReliableUnicast {
                 self.install(v, cx.now);
                 self.bound_by(v, cx);
             }
+            (Dir::Down, Event::Confirm(Some(peer))) => self.ask_to_confirm(*peer, cx),
             (Dir::Down, other) => self.hear_of_bounds(other, cx),
             (Dir::Up, _) => {}
         }
@@ -323,6 +324,8 @@ impl Protocol for ReliableUnicast {
             Query::DeliveredUpTo { of, multicast: false } => {
                 self.receives.get(of).map(|c| Answer::Number(c.window.delivered()))
             }
+            Query::Unsent => self.unsent().map(Answer::Rest),
+            Query::Unconfirmed => self.unconfirmed(group).map(Answer::Rest),
             Query::Windows => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));

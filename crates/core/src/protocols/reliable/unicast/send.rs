@@ -7,8 +7,9 @@ use super::super::syncs::OwnSyncs;
 use super::super::window::Window;
 use super::probe::Probe;
 use super::{PROBE, ReliableUnicast, Standing};
+use crate::event::Rest;
 use crate::wire::{Flags, Header, ProtId, SeqnoList, header::UnicastHeader};
-use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Trace, Uuid, tag};
+use crate::{Cx, Dir, DropReason, Duration, Event, Group, Message, Time, Trace, Uuid, tag};
 use alloc::vec::Vec;
 
 /// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.
@@ -33,6 +34,8 @@ pub(super) struct SendConnection {
     mark: i64,
     /// Those of [`PROBES`] that are left.
     probes: &'static [Duration],
+    /// The number whose acknowledgement a leave waits for.
+    awaited: Option<i64>,
 }
 
 impl SendConnection {
@@ -47,11 +50,17 @@ impl SendConnection {
             used_at: now,
             mark: 0,
             probes: &[],
+            awaited: None,
         }
     }
 
     pub(super) fn has_unacknowledged(&self) -> bool {
         self.window.low() != self.window.received()
+    }
+
+    /// How many messages a leave still waits for.
+    fn unconfirmed(&self) -> u64 {
+        self.awaited.map_or(0, |n| n.wrapping_sub(self.window.low()).max(0) as u64)
     }
 
     fn next_probe(&self) -> Option<Time> {
@@ -243,6 +252,22 @@ impl ReliableUnicast {
         if let Some(next) = self.sends.values().filter_map(SendConnection::next_probe).min() {
             cx.arm(PROBE, next);
         }
+    }
+
+    /// A leave waits for what `peer` was sent. A member of JGroups acknowledges in its own time.
+    pub(super) fn ask_to_confirm(&mut self, peer: Uuid, cx: &mut Cx<'_>) {
+        let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
+        let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
+        conn.awaited.get_or_insert(probe.highest);
+        if conn.unconfirmed() > 0 && tag::is_rgroups(peer) {
+            self.probe([(peer, probe)].into(), cx);
+        }
+    }
+
+    pub(super) fn unconfirmed(&self, group: &Group) -> Option<Rest> {
+        let open = self.sends.iter().filter(|(m, c)| c.unconfirmed() > 0 && group.is_member(**m));
+        let count = open.clone().map(|(_, c)| c.unconfirmed()).sum();
+        (count > 0).then(|| Rest { count, by: open.map(|(m, _)| *m).collect() })
     }
 
     fn probe(&self, probes: Vec<(Uuid, Probe)>, cx: &mut Cx<'_>) {

@@ -1,8 +1,6 @@
 //! When the sequencer is another one.
 
 use super::*;
-use crate::testkit::pass_time;
-use core::time::Duration;
 
 #[test]
 fn what_the_dead_sequencer_had_not_ordered_goes_to_the_next_in_order_and_once() {
@@ -201,26 +199,12 @@ fn a_sequencer_that_changes_many_times_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn a_leaver_waits_until_its_messages_have_come_back_but_not_for_ever() {
-    for comes_back in [true, false] {
-        let mut g = group(2);
-        cast(&mut g[1], "b1");
-        g[1].event_down(Event::Disconnect);
-        let asked = |m: &Solo| {
-            let below = m.below.lock().expect("no panic");
-            below.iter().any(|(_, ev)| matches!(ev, Event::Disconnect))
-        };
-        assert!(!asked(&g[1]));
-        if comes_back {
-            exchange(&mut g, none);
-            assert!(asked(&g[1]));
-            continue;
-        }
-        pass_time(&mut g, Duration::from_millis(999), |_, _, _| true);
-        assert!(!asked(&g[1]));
-        pass_time(&mut g, Duration::from_millis(2), |_, _, _| true);
-        assert!(asked(&g[1]));
-    }
+fn a_message_counts_as_unsent_until_it_has_come_back() {
+    let mut g = group(2);
+    cast(&mut g[1], "b1");
+    assert!(g[1].ask(&Query::Unsent).is_some());
+    exchange(&mut g, none);
+    assert!(g[1].ask(&Query::Unsent).is_none());
 }
 
 #[test]

@@ -1,0 +1,30 @@
+//! Many small multicasts at once, at the moments when something else happens.
+
+use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
+use crate::cluster::Outgoing;
+use rgroups_core::Duration;
+
+const BURSTS: usize = 40;
+
+impl Draw {
+    pub(super) fn bursts(&mut self) {
+        let events = self.schedule.iter().filter(|(_, a)| !matches!(a, Action::Send(..)));
+        let moments: Vec<Duration> = events.map(|(at, _)| *at).collect();
+        for _ in 0..BURSTS {
+            // On their way when it happens, or sent while the view changes.
+            let when = match self.rng.pick(&moments).copied() {
+                Some(at) if self.rng.chance(0.7) => {
+                    let after = if self.rng.chance(0.5) { 1 } else { 40 };
+                    let from = at.saturating_sub(Duration::from_millis(3));
+                    self.within(from, at + Duration::from_millis(after))
+                }
+                _ => self.within(FAULTS_FROM, FAULTS_UNTIL),
+            };
+            let from = self.someone();
+            for _ in 0..self.rng.between(2, 20) {
+                let size = self.rng.between(8, 900) as usize;
+                self.at(when, Action::Send(from.clone(), Outgoing::new(None, size)));
+            }
+        }
+    }
+}
