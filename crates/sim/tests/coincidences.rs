@@ -189,6 +189,21 @@ fn a_state_has_what_was_delivered_out_of_band_and_that_does_not_come_again() {
 }
 
 #[test]
+fn a_provider_that_stays_ahead_out_of_band_leaves_the_state_to_another() {
+    let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
+    c.cut("B", "A");
+    c.fetch_state("B", None, 20 * SECOND);
+    lose_multicasts(&mut c, "C", "A");
+    let first = cast(&mut c, "C");
+    c.clear_rules();
+    ["B", "C"].iter().for_each(|to| lose(&mut c, Some("A"), to, "NAKACK2", "XMIT_REQ"));
+    let ahead = send(&mut c, "C", &Outgoing { oob: true, ..Outgoing::new(None, 100) });
+    c.heal();
+    c.run_for(10 * SECOND);
+    assert_eq!(c.contents("B"), Some(&[first, ahead][..]));
+}
+
+#[test]
 fn what_a_member_sent_that_came_and_went_while_a_state_was_asked_for_is_known_once() {
     let mut c = group(1, StackPlan::udp(), &["A", "B", "C"]);
     lose(&mut c, Some("B"), "C", "UNICAST3", "DATA");

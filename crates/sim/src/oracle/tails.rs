@@ -79,7 +79,7 @@ pub(crate) fn is_unknown(h: &History) -> bool {
 /// Whether the member knows, or has a reason not to: one of the survivors died, left, was frozen or
 /// slow, or was out of reach of another one while the view waited; comes back by a merge; or does not
 /// take part in the repair. Or it went with others and does not listen to this member. Or one of them did not know, before an earlier view, and that decision
-/// stands. Or nobody who stays has what one of them could not hear.
+/// stands. Or nobody who stays has what one of them could not hear. Or those of whom it does not know had gone on without it.
 fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> bool {
     let Some(unknown) = &p.unknown else { return true };
     let own = h.id(p.life);
@@ -112,6 +112,10 @@ fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> b
         || lives.iter().any(|q| went_with_others(h, *q, p, unknown))
         || lives.iter().any(|q| missed_a_merge(h, *q, p, unknown))
         || lives.iter().any(|q| was_never_there(h, *q, p, unknown))
+        || unknown
+            .of
+            .iter()
+            .all(|s| h.life_of(*s).is_some_and(|s| went_with_others(h, s, p, unknown)))
         || lives.iter().any(ended)
         || stopped
         || parted

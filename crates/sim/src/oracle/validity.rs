@@ -108,7 +108,8 @@ impl Promises<'_> {
                 if !self.delivered.contains_key(&(to.life, *m))
                     && (sent.to.is_none() || sent.names(to.id))
                     && stay_together(sender, to, *at, *asked)
-                    && sender.one_epoch(to.id, *at, *end)
+                    // In total order it is the sequencer that sends it on.
+&& self.senders(*m, *at, *end).iter().all(|s| self.lives[s.0].one_epoch(to.id, *at, rest))
                     && !(self.in_total_order && is_lost_with_sequencer(h, *m, to.life, *at, rest))
                 {
                     found.push(violation(h, "A14", to.life, *m, "lost by a leave, without a word"));

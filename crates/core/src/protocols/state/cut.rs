@@ -32,6 +32,8 @@ pub(super) enum Obstacle {
     /// The asking member may have joined in the middle of a message of this sender. It could never put
     /// that together, so a state without it would lose it.
     Torn(Uuid),
+    /// The state has a message that no digest can name, so the asking member would get it twice.
+    Ahead,
     /// Worth waiting for, but no reason to refuse.
     Passing,
 }
@@ -68,13 +70,16 @@ impl History {
         if let Some((of, _)) = self.half.iter().find(passed) {
             return Some(Obstacle::Torn(*of));
         }
+        if self.ahead {
+            return Some(Obstacle::Ahead);
+        }
         // It notices a state that is too old, and asks again.
         let known = contained.added_to(self.delivered.clone());
         let mut of_members = wanted.iter().filter(|(m, _)| cx.is_member(*m));
         let behind = of_members.any(|(m, w)| known.get(m).map_or(0, |p| p.delivered) < w.delivered);
         // The numbers of a former sequencer say nothing of where the asking member came in.
         let unplaced = self.half.iter().any(|(m, _)| !cx.is_member(*m));
-        (behind || unplaced || self.ahead).then_some(Obstacle::Passing)
+        (behind || unplaced).then_some(Obstacle::Passing)
     }
 
     /// The digest of the cut. A member of this toolkit may hold messages of members that have left here,

@@ -117,7 +117,7 @@ impl StateTransfer {
             return self.wait_for_own_state(cx);
         }
         let history = History::now(cx);
-        let mut torn = Vec::new();
+        let mut refused = Vec::new();
         let mut next: Option<Time> = None;
         let mut places = self.settings.max_pool.saturating_sub(self.serving.in_the_making());
         for (requester, step) in &mut self.serving.open {
@@ -128,7 +128,15 @@ impl StateTransfer {
                     continue;
                 }
                 Some(Obstacle::Torn(of)) => {
-                    torn.push((*requester, of));
+                    let why = format!(
+                        "a large message of {of} that belongs into its state is not complete"
+                    );
+                    refused.push((*requester, why));
+                    continue;
+                }
+                Some(Obstacle::Ahead) => {
+                    let why = "a message out of band has overtaken others that it still waits for";
+                    refused.push((*requester, why.into()));
                     continue;
                 }
                 Some(Obstacle::Passing) | None => {}
@@ -149,10 +157,8 @@ impl StateTransfer {
             let digest = self.contained.added_to(history.digest_for(*requester, wanted));
             *step = Step::Asked { request, digest };
         }
-        for (requester, of) in torn {
+        for (requester, why) in refused {
             self.serving.open.remove(&requester);
-            let why =
-                format!("a large message of {of} that belongs into its state is not complete");
             self.refuse(requester, &why, cx);
         }
         match next {
