@@ -172,6 +172,11 @@ pub enum StateEnd {
     Withdrawn,
     /// The channel is closed.
     Closed,
+    /// Too many multicasts without flow control came meanwhile. They are delivered.
+    Overflow {
+        /// How many bytes of them may wait (`max_held_bytes`).
+        limit: u64,
+    },
     /// The application took nothing of what had come.
     NotTaken {
         /// For so long.

@@ -7,7 +7,7 @@ use crate::protocols::counter::CounterCall;
 use crate::protocols::lock::LockCall;
 use crate::protocols::suspensions::Suspension;
 use crate::wire::PingData;
-use crate::{Digest, OpId, Pool, Suspicion, Uuid, View, ViewId};
+use crate::{Digest, OpId, Pool, Suspicion, Uuid, View, ViewId, Withdrawal};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -105,12 +105,12 @@ pub enum Event {
     /// Down, from the stack: see [`crate::Command::Overrun`].
     Overrun(u64),
     /// Down, from the entry layer: whoever holds a message of this call that was not admitted yet
-    /// takes it back and resolves its token, as expired or as withdrawn.
+    /// takes it back and resolves its token.
     Withdraw {
         /// The call.
         op: OpId,
-        /// Its deadline is over (else the caller gave it up).
-        expired: bool,
+        /// Why.
+        cause: Withdrawal,
     },
     /// Up, from flow control and RSVP: a line that was full takes messages again.
     RoomAgain,
@@ -305,6 +305,9 @@ pub enum Query {
     WaitsAbove(Option<Uuid>),
     /// Up to how many bytes are packets filled? (transport; `Answer::Bytes`)
     PacketSize,
+    /// How large may a payload be, with the headers that it has? (fragmentation, else the transport;
+    /// `Answer::Bytes`)
+    Carries,
     /// Who puts multicasts in order? (total order; `Answer::Members`)
     Sequencer,
     /// Does this member join with the view that waits? (membership; `Answer::Held`)

@@ -19,9 +19,19 @@ pub struct Message {
     pub receipt: Receipt,
     /// Down, from the entry layer to RSVP: somebody waits for acknowledgements.
     pub sync: Option<Box<SyncRequest>>,
-    /// Up: the multicast of another member, and its number, in which this one of its sender came
-    /// (total order).
-    pub ordered: Option<Box<(Uuid, i64)>>,
+    /// Up: where it stands in total order.
+    pub ordered: Option<Box<Ordered>>,
+}
+
+/// The two numbers of a message in total order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ordered {
+    /// The sequencer.
+    pub by: Uuid,
+    /// The number of its multicast in which the message came.
+    pub number: i64,
+    /// The sender's own number, which stays the same if the message is ordered once more.
+    pub own: i64,
 }
 
 impl Message {
@@ -29,7 +39,7 @@ impl Message {
     #[must_use]
     pub fn numbered(&self, src: Uuid) -> Option<(Uuid, i64)> {
         match &self.ordered {
-            Some(by) => Some(**by),
+            Some(ordered) => Some((ordered.by, ordered.number)),
             None => multicast_number(self).map(|n| (src, n)),
         }
     }

@@ -5,7 +5,7 @@
 
 use crate::batch::Marks;
 use crate::wire::{self, Body, Flags, Header, Hints, ProtId, header::NakAckHeader};
-use crate::{Batch, Consumed, Delivery, Message, Pool, Receipt, Uuid, app};
+use crate::{Batch, Consumed, Delivery, Message, Ordered, Pool, Receipt, Uuid, app};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -33,8 +33,13 @@ pub enum Order {
     None,
     /// Below SEQUENCER: the sender orders, and every payload is a [`wire::Wrapped`] multicast.
     Wrapped,
-    /// Above it: the messages came in multicasts of this member, and the numbers are of those.
-    By(Uuid),
+    /// Above it.
+    By {
+        /// The messages came in multicasts of this member, and the numbers are of those.
+        sequencer: Uuid,
+        /// The sender's own number of the first message.
+        own: i64,
+    },
 }
 
 /// What the receipts of a row have in common.
@@ -94,7 +99,7 @@ impl Row {
     #[must_use]
     pub fn numbered_by(&self) -> Uuid {
         match self.order {
-            Order::By(sequencer) => sequencer,
+            Order::By { sequencer, .. } => sequencer,
             Order::None | Order::Wrapped => self.src,
         }
     }
@@ -116,6 +121,13 @@ impl Row {
     pub fn span(&self) -> Option<(ProtId, i64, i64)> {
         let (id, first) = self.numbers?;
         Some((id, first, first.wrapping_add(self.payloads.len() as i64 - 1)))
+    }
+
+    /// In total order, the sender's own numbers of the first and of the last message.
+    #[must_use]
+    pub fn own_span(&self) -> Option<(i64, i64)> {
+        let Order::By { own, .. } = self.order else { return None };
+        Some((own, own.wrapping_add(self.payloads.len() as i64 - 1)))
     }
 
     /// What all of it counts, if a message counts at least `floor` bytes.
@@ -159,7 +171,10 @@ impl Row {
             if let Some((id, first)) = numbers {
                 let number = first.wrapping_add(i as i64);
                 match order {
-                    Order::By(sequencer) => m.ordered = Some(Box::new((sequencer, number))),
+                    Order::By { sequencer: by, own } => {
+                        let own = own.wrapping_add(i as i64);
+                        m.ordered = Some(Box::new(Ordered { by, number, own }));
+                    }
                     Order::None | Order::Wrapped => {
                         m.headers.put(id, Header::NakAck(NakAckHeader::Msg(number)))
                     }

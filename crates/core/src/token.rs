@@ -1,7 +1,30 @@
 //! Who waits for a message to leave (tokens, on the way down) and who counts that it was taken
 //! (receipts, on the way up).
 
-use crate::Uuid;
+use crate::{SendRefusal, Uuid};
+use alloc::vec::Vec;
+
+/// Why the message of a call is taken back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withdrawal {
+    /// Its time is over.
+    Expired,
+    /// The caller gave it up.
+    Cancelled,
+    /// The application has closed.
+    Closed,
+}
+
+impl Withdrawal {
+    /// How the call ends; `by` says who has held its message up.
+    pub(crate) fn refusal(self, by: impl FnOnce() -> Vec<Uuid>) -> SendRefusal {
+        match self {
+            Withdrawal::Expired => SendRefusal::NotSent { by: by() },
+            Withdrawal::Cancelled => SendRefusal::Withdrawn,
+            Withdrawal::Closed => SendRefusal::Closed,
+        }
+    }
+}
 
 /// A call of the application, numbered by the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

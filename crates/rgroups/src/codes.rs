@@ -167,12 +167,19 @@ pub const ALL: &[Code] = &[
         "a message of somebody who is not in the view",
         "normal around view changes; lasting: it was excluded and rejoins by MERGE3",
     ),
+    code("RG0421", None, "a payload that the wire format has no place for", "send it as bytes"),
     code("RG0431", None, "acknowledgements need RSVP", "add RSVP to the stack"),
     code(
         "RG0432",
         None,
         "a synchronous send waits for a JGroups member that may have no RSVP",
         "add RSVP to its stack, or wait at level OnContiguous for longer than STABLE's interval",
+    ),
+    code(
+        "RG0433",
+        None,
+        "a message with the flag RSVP was not acknowledged by all",
+        "send_and_wait tells more",
     ),
     code(
         "RG0440",
@@ -223,6 +230,12 @@ pub const ALL: &[Code] = &[
         "read the state to its end",
     ),
     code("RG0609", None, "the state that is being given is no longer wanted", "nothing"),
+    code(
+        "RG0610",
+        None,
+        "too many multicasts without flow control came while a state was fetched",
+        "ask again, or raise max_held_bytes",
+    ),
     code("RG0801", None, "too many calls of one member are unanswered", "wait for some of them"),
     code(
         "RG0802",

@@ -188,7 +188,8 @@ fn own_addresses(all: &[NetInterface]) -> String {
     format!("this host has: {}; try bind_addr=match-interface:{name}", list.join(", "))
 }
 
-/// Why a message was not sent. Nothing was sent then, and no sequence number was used up.
+/// Why a message was not sent. Nothing was sent then, and no sequence number was used up;
+/// [`SendError::Unacknowledged`] is the one exception.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -205,6 +206,18 @@ pub enum SendError {
         size: u64,
         /// The limit.
         limit: u64,
+    },
+    /// A message with the flag RSVP was sent, and may still arrive.
+    #[error("sent, but not acknowledged by {}", list(.by))]
+    Unacknowledged {
+        /// Who was silent until the wait ended, or could not handle it.
+        by: Vec<Address>,
+    },
+    /// The wire format has no place for it.
+    #[error("cannot send {why}")]
+    Unwritable {
+        /// What in it is the reason.
+        why: String,
     },
     /// Acknowledgements were asked for, and no protocol of this stack collects them.
     #[error("send_and_wait needs RSVP in the stack")]
@@ -232,6 +245,8 @@ impl Diagnose for SendError {
             SendError::Closed => "RG0411",
             SendError::NotMember(_) => "RG0412",
             SendError::TooLarge { .. } => "RG0413",
+            SendError::Unwritable { .. } => "RG0421",
+            SendError::Unacknowledged { .. } => "RG0433",
             SendError::NoRsvp => "RG0431",
             SendError::NotPrimary => "RG0418",
             SendError::SlowMember { .. } => "RG0417",
@@ -241,6 +256,10 @@ impl Diagnose for SendError {
     fn hint(&self) -> Option<String> {
         match self {
             SendError::TooLarge { .. } => Some("put FRAG2 into the stack, which cuts it".into()),
+            SendError::Unwritable { .. } => Some("send it as bytes".into()),
+            SendError::Unacknowledged { .. } => {
+                Some("send_and_wait tells more, and takes a timeout".into())
+            }
             SendError::NoRsvp => Some("add RSVP to the stack; the presets have it".into()),
             SendError::SlowMember { .. } => Some(
                 "the members named read slowly: speed them up, or see slow_member in MFC and UFC"

@@ -442,7 +442,7 @@ mod tests {
             clock: Clock::start(),
             inbox: Inbox::new(Arc::new(waker)),
             outbox: Outbox::new(1000),
-            admits_up_to: usize::MAX,
+            largest: crate::largest::Largest::default(),
             report_consumed,
             view: watch::Sender::default(),
             leading: watch::Sender::default(),

@@ -51,6 +51,7 @@ mod driver;
 mod error;
 mod events;
 mod inbox;
+mod largest;
 mod leader;
 mod lock;
 pub mod map;

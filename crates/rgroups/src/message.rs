@@ -1,6 +1,7 @@
 //! Messages as applications see them.
 
 use crate::Address;
+use crate::SendError;
 use bytes::{Bytes, BytesMut};
 use rgroups_core::wire::{self, Body, Object, Value};
 
@@ -28,7 +29,8 @@ pub enum Payload {
     Bytes(Bytes),
     /// A value of a JGroups `ObjectMessage`.
     Object(ObjectValue),
-    /// Messages in one, as a JGroups `CompositeMessage`.
+    /// Messages in one, as a JGroups `CompositeMessage`: at most 65,536, on at most six levels, none of
+    /// them [`Payload::Custom`].
     Parts(Vec<Message>),
     /// The body of a message type that users registered on the Java side (32 and above).
     Custom {
@@ -54,9 +56,10 @@ pub enum ObjectValue {
     Long(i64),
     Float(f32),
     Double(f64),
+    /// At most 65,534 bytes, unless it is all ASCII.
     Str(String),
     ByteArray(Bytes),
-    /// A Java serialisation stream.
+    /// A Java serialisation stream. Members of this toolkit read it as the last argument of a call only.
     JavaSerialized(Bytes),
     /// An object of JGroups itself, such as a view or a digest, as text.
     JGroups(String),
@@ -165,7 +168,28 @@ impl Message {
         }
     }
 
-    pub(crate) fn into_wire(self) -> wire::Message {
+    /// The flags with which it is sent.
+    pub(crate) fn sent_flags(&self) -> Flags {
+        let mut flags = self.flags;
+        if self.src.is_some() {
+            // That its author waited for it says nothing of who sends it on.
+            flags -= Flags::RSVP | Flags::RSVP_NB;
+        }
+        if flags.contains(Flags::NO_RELIABILITY) {
+            // A lost one would take its credit with it.
+            flags |= Flags::NO_FC;
+        }
+        flags
+    }
+
+    /// As it is sent. A message that was received is sent on as one of this member.
+    pub(crate) fn into_sent(self) -> Result<wire::Message, SendError> {
+        let m = Self { src: None, flags: self.sent_flags(), ..self }.into_wire();
+        m.body.check().map_err(|why| SendError::Unwritable { why: why.to_string() })?;
+        Ok(m)
+    }
+
+    fn into_wire(self) -> wire::Message {
         let mut flags = self.flags;
         if matches!(self.payload, Payload::Object(_)) {
             flags |= Flags::SERIALIZED;

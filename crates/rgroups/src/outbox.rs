@@ -161,7 +161,12 @@ impl Outbox {
             if fits {
                 state.exempt += weight(m);
             } else {
-                give_back(back, from, m.receipt);
+                match m.receipt.rsvp {
+                    Some(_) => {
+                        back.push(Consumed { failed: true, ..Consumed::one(from, m.receipt) })
+                    }
+                    None => give_back(back, from, m.receipt),
+                }
                 if self.refused.fetch_add(1, Ordering::Relaxed) == 0 {
                     tracing::warn!(
                         limit = self.exempt_limit,
@@ -255,8 +260,7 @@ fn counted(row: Row) -> Item {
 
 /// What a message weighs in the queue.
 pub(crate) fn weight(m: &Message) -> u64 {
-    crate::inbox::cost_of(m.receipt.bytes as usize)
-        .max(m.body.as_bytes().map_or(0, |b| b.len() as u64))
+    crate::inbox::cost_of(m.receipt.bytes as usize).max(m.length() as u64)
 }
 
 /// Adds a message to what is given back, joined with others of its account where possible.

@@ -2,6 +2,7 @@
 
 use crate::error::CloseError;
 use crate::inbox::{Inbox, Line};
+use crate::largest::Largest;
 use crate::leader::Leading;
 use crate::map::MapCopy;
 use crate::outbox::Outbox;
@@ -70,8 +71,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) inbox: Inbox,
     pub(crate) outbox: Outbox,
-    /// Larger messages, in payload bytes, may be refused by the stack for their size.
-    pub(crate) admits_up_to: usize,
+    pub(crate) largest: Largest,
     /// Consumption is reported when this many bytes have come together, or nothing is left to read.
     pub(crate) report_consumed: u64,
     /// Where other members are looked for, in words.

@@ -3,7 +3,9 @@
 mod common;
 
 use common::{Kind, Member, cluster, config, next, numbered};
-use rgroups::{CloseError, Config, Event, Flags, Message, block_on};
+use rgroups::{
+    Channel, CloseError, Config, Event, Flags, Message, ObjectValue, SendError, Sync, block_on,
+};
 use std::time::Duration;
 
 /// How many messages come before the view in which it is alone.
@@ -76,7 +78,7 @@ fn a_message_that_no_credit_could_carry_is_refused_in_total_order_too() {
     let small = config(Kind::InProcess).set("MFC", "max_credits", "20000");
     let members = cluster(&small.and_then(Config::with_total_order).expect("valid"), 1);
     let sent = block_on(members[0].ch.send(Message::multicast(vec![0; 50_000])));
-    assert!(sent.is_err_and(|e| e.to_string().contains("20000")));
+    assert!(sent.is_err_and(|e| e.to_string().contains("limit of 19900")));
 }
 
 #[test]
@@ -100,4 +102,63 @@ fn an_idle_group_in_total_order_takes_any_size_without_waiting() {
         members[1].ch.try_send(Message::multicast(vec![0; size])).expect("accepted");
         assert_eq!(common::message(&mut members[0]).len(), size);
     }
+}
+
+/// There are 8,192 numbers for them.
+#[test]
+fn more_messages_that_ask_for_acknowledgements_than_there_are_numbers_all_arrive() {
+    const COUNT: u32 = 20_000;
+    let mut members = cluster(&config(Kind::InProcess), 2);
+    let (ch, to) = (members[0].ch.clone(), members[1].ch.address());
+    let sender = std::thread::spawn(move || {
+        for n in 0..COUNT {
+            let m = Message::unicast(to, numbered(n, 10)).with_flags(Flags::RSVP_NB);
+            block_on(ch.send(m)).expect("accepted");
+        }
+    });
+    std::thread::sleep(Duration::from_millis(500));
+    for n in 0..COUNT {
+        assert_eq!(common::number(&common::message(&mut members[1])).1, n);
+    }
+    sender.join().expect("it ends");
+}
+
+#[test]
+fn flags_do_not_hide_that_a_message_was_not_acknowledged() {
+    let impatient = config(Kind::InProcess).set("RSVP", "timeout", "200").expect("valid");
+    let members = cluster(&impatient, 2);
+    let (ch, deaf) = (&members[0].ch, members[1].ch.address());
+    let flagged = |flags| Message::multicast("x").with_flags(flags);
+    let sent = block_on(ch.send(flagged(Flags::RSVP)));
+    assert_eq!(sent, Err(SendError::Unacknowledged { by: vec![deaf] }));
+    let sync = Sync { timeout: Some(Duration::from_millis(200)), ..Sync::default() };
+    let outcome = block_on(ch.send_and_wait(flagged(Flags::RSVP_NB), sync)).expect("sent");
+    assert_eq!(outcome.missing, [deaf]);
+}
+
+#[test]
+fn what_is_dropped_over_the_inbound_limit_is_not_acknowledged_as_delivered() {
+    let config = config(Kind::InProcess);
+    let mut a = common::join(&config, "A");
+    let builder = Channel::builder(config).name("B").inbound_limit(1_000);
+    let (b, events) = block_on(builder.connect("test")).expect("joins");
+    common::await_view(&mut a, |v| v.members().len() == 2);
+    let text = ObjectValue::Str("x".repeat(900));
+    let m = Message::unicast(b.address(), text).with_flags(Flags::NO_FC);
+    block_on(a.ch.send(m.clone())).expect("accepted");
+    let ch = a.ch.clone();
+    let waiter = std::thread::spawn(move || block_on(ch.send_and_wait(m, Sync::default())));
+    while b.stats().dropped_over_inbound_limit == 0 && !waiter.is_finished() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    drop(events);
+    assert_eq!(waiter.join().expect("it ends").expect("sent").failed, [b.address()]);
+}
+
+#[test]
+fn unreliable_messages_cost_no_credit() {
+    let mut members = cluster(&config(Kind::InProcess), 2);
+    let unreliable = Message::multicast("x").with_flags(Flags::NO_RELIABILITY);
+    block_on(members[0].ch.send(unreliable)).expect("accepted");
+    assert!(common::message(&mut members[1]).flags().contains(Flags::NO_FC));
 }

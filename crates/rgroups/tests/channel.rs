@@ -238,18 +238,6 @@ fn a_message_to_somebody_outside_the_view_is_refused_every_time(kind: Kind) {
     }
 }
 
-/// Without fragmentation, only the transport knows what a datagram can carry.
-#[test]
-fn a_message_that_no_packet_can_carry_is_refused_every_time() {
-    let plan = config(Kind::Udp).plan().clone().without("FRAG2");
-    let m = join(&rgroups::Config::from_plan(plan), "A");
-    for _ in 0..3 {
-        block_on(m.ch.send(Message::multicast(numbered(0, 60_000)))).expect("it fits");
-        let refused = block_on(m.ch.send(Message::multicast(numbered(0, 70_000))));
-        assert!(matches!(refused, Err(SendError::TooLarge { .. })), "{refused:?}");
-    }
-}
-
 /// A send that waits because the member is behind keeps its place in the order of submission.
 #[test]
 fn a_send_that_waits_for_the_driver_is_not_overtaken() {

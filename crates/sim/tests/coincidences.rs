@@ -375,3 +375,33 @@ fn who_was_excluded_unawares_does_not_wait_for_a_state_that_it_asked_for_meanwhi
     c.run_for(2 * SECOND);
     assert!(facts(&c, "C").any(|w| matches!(w, What::StateFetched(_, StateEnded::Given(..)))));
 }
+
+/// D's message was ordered, but D did not hear of that, and forwards it again after the merge.
+#[test]
+fn what_a_state_contains_is_left_out_when_it_is_ordered_once_more() {
+    for (rows, size) in [(false, 100), (true, 100), (false, 100_000)] {
+        let mut c = Cluster::new(Settings { rows, ..Settings::new(1, ordered(quick())) });
+        c.form(&["A", "B", "D"]);
+        c.run_for(SECOND);
+        c.cut("A", "D");
+        c.cut("B", "D");
+        // It does not order them itself meanwhile.
+        let old: Vec<_> = (0..5).filter_map(|_| c.send("D", &Outgoing::new(None, size))).collect();
+        c.run_for(MOMENT);
+        c.freeze("D");
+        until_sizes(&mut c, &["A", "B"], 2);
+        assert_eq!(delivered(&c, "A"), old);
+        c.start_with_state("J", 10 * SECOND);
+        c.start("K");
+        until_sizes(&mut c, &["J", "K"], 4);
+        c.run_for(SECOND);
+        c.fetch_state("K", Some("J"), 10 * SECOND);
+        c.run_for(SECOND);
+        c.heal();
+        c.resume("D");
+        until_sizes(&mut c, &["D", "J", "K"], 5);
+        let new = cast(&mut c, "D");
+        c.run_for(SECOND);
+        assert_eq!([delivered(&c, "J"), delivered(&c, "K")], [[new]; 2], "{rows}, {size}");
+    }
+}

@@ -36,7 +36,7 @@ pub(crate) const MIN_LISTED: usize = 7;
 const LIKELY_LISTED: usize = 48;
 
 /// The first type id that belongs to users.
-const FIRST_USER_TYPE: i16 = 32;
+pub(crate) const FIRST_USER_TYPE: i16 = 32;
 
 /// Which addresses of a message are written.
 #[derive(Clone, Copy)]

@@ -12,7 +12,7 @@ use alloc::string::String;
 use bytes::Bytes;
 
 /// The longest `utf`: 65,535 would be read as null by JGroups' own streams.
-const MAX_UTF: usize = 65_534;
+pub(crate) const MAX_UTF: usize = 65_534;
 
 /// How many low-order bytes carry `v`: the smallest n for which the arithmetic shift by 8·n bits is
 /// 0. Negative values never shift to 0 and take all eight.
@@ -168,7 +168,7 @@ pub trait WriteExt: Writer {
 impl<W: Writer + ?Sized> WriteExt for W {}
 
 /// The number of bytes of `s` in modified UTF-8.
-fn utf_len(s: &str) -> usize {
+pub(crate) fn utf_len(s: &str) -> usize {
     s.chars().map(char_len).sum()
 }
 

@@ -5,6 +5,7 @@ use super::{PlanProblem, ProtocolConfig, StackPlan};
 use crate::attributes::{AttrValue, ByteSize};
 use crate::bind_addr::BindAddr;
 use crate::protocols::transport::{TransportConfig, UdpConfig};
+use crate::size::HEADROOM;
 use crate::{Service, Spec, tag};
 use alloc::format;
 use alloc::string::String;
@@ -14,9 +15,6 @@ use core::time::Duration;
 
 /// Beats come five times in a lease, and may take a moment.
 const SHORTEST_LEASE: Duration = Duration::from_millis(100);
-
-/// Headers and framing around a fragment take at most this many bytes.
-const HEADROOM: u64 = 1_000;
 
 pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let specs: Vec<Spec> = plan.protocols.iter().map(|p| p.build().spec()).collect();
@@ -269,6 +267,19 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     if udp && max_size > limit {
         let what = format!("UDP.max_size={max_size}: a datagram holds at most {limit} bytes");
         problems.push(PlanProblem::BadSetting { what });
+    }
+    if let Some(most) = transport.frame_limit().filter(|most| !udp && max_size > *most) {
+        let what = format!(
+            "TCP.max_size={max_size}: max_length and send_queue_bytes let no frame above {most} bytes pass"
+        );
+        problems.push(PlanProblem::BadSetting { what });
+    }
+    let uncut = plan.protocols.iter().map(ProtocolConfig::name).take_while(|name| *name != "FRAG2");
+    for name in uncut.filter(|name| udp && ["LOCK", "COUNTER"].contains(name)) {
+        let what = format!(
+            "no FRAG2 below {name}: it stands still when all its names together fit no datagram"
+        );
+        problems.push(PlanProblem::Doubtful { what });
     }
     match frag {
         Some(size) if udp && size + HEADROOM > limit => {

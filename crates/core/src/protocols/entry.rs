@@ -16,13 +16,15 @@ use crate::app::{self, StateEnd, StateFailure, SyncRequest};
 use crate::event::Room;
 use crate::protocols::primary::Minority;
 use crate::protocols::reliable::LEAST_COST;
+use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::rpc::calls::{Calls, REQUEST};
 use crate::rpc::serving::Serving;
-use crate::wire::{Address, Hints, ProtId};
+use crate::size::{LARGEST, too_large};
+use crate::wire::{Address, Flags, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, Group, GroupChange, Interests, Message,
     OpId, Pool, Primacy, Protocol, Query, Row, RowFlow, SendRefusal, SendToken, Spec, Time,
-    TimerKey, Uuid,
+    TimerKey, Uuid, Withdrawal,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -66,21 +68,25 @@ pub struct Entry {
     patience: [Option<Duration>; 2],
     /// To whom (`None`: all) something was sent of which nobody is told whether it has arrived.
     addressed: BTreeSet<Option<Uuid>>,
-    lingering: Option<Lingering>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 enum State {
     /// No view was installed since the application connected.
     Joining,
     /// Messages can be sent.
     Open,
-    /// The application has left or is leaving.
+    /// The application has closed, and what it has sent is not through.
+    Lingering(Lingering),
+    /// The member has left or is leaving.
     Closed,
 }
 
-/// JGroups' lengths are 32-bit and signed.
-pub(crate) const LARGEST: u64 = i32::MAX as u64;
+impl State {
+    fn is_closed(&self) -> bool {
+        matches!(self, State::Lingering(_) | State::Closed)
+    }
+}
 
 /// How long a call waits before the application hears who limits it (DECISIONS 16).
 const REPORT_AFTER: Duration = Duration::from_secs(1);
@@ -109,7 +115,6 @@ impl Entry {
             window_full: false,
             patience: [None; 2],
             addressed: BTreeSet::new(),
-            lingering: None,
         }
     }
 
@@ -129,6 +134,10 @@ impl Entry {
         let mut msg = Message::from(send.message);
         msg.sync = send.sync.map(|s| Box::new(SyncRequest { level: s.level, until, to: s.to }));
         msg.token = token;
+        if msg.sync.is_some() {
+            // Its caller does wait.
+            msg.flags -= Flags::RSVP_NB;
+        }
         if let (Some(op), Some(at)) = (send.op, deadline) {
             cx.arm(TimerKey(op.0), at);
         }
@@ -184,9 +193,8 @@ impl Entry {
         if let Some(stranger) = dest.into_iter().chain(subset).find(|m| !cx.is_member(*m)) {
             return Some(SendRefusal::NotMember(stranger));
         }
-        let size = send.message.length() as u64;
-        if size > LARGEST {
-            return Some(SendRefusal::TooLarge { size, limit: LARGEST });
+        if let Some(refusal) = too_large(&send.message, cx) {
+            return Some(refusal);
         }
         if send.op.is_some() && outside(cx) == Some(Primacy::No) {
             return Some(SendRefusal::NotPrimary);
@@ -199,8 +207,8 @@ impl Entry {
     /// credit (DECISIONS 16).
     fn fetch_state(&mut self, call: app::FetchState, cx: &mut Cx<'_>) {
         self.calls.insert(call.op, None);
-        let end = match (self.state, cx.ask_below(&Query::StateLimit)) {
-            (State::Closed, _) => StateEnd::Closed,
+        let end = match (&self.state, cx.ask_below(&Query::StateLimit)) {
+            (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
             (State::Joining | State::Open, Some(_)) => {
                 return cx.raise(Dir::Down, Event::FetchState(call));
@@ -242,6 +250,10 @@ impl Entry {
         // Nothing goes down before this layer returns, so what was let down is counted here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let outside = outside(cx).is_some();
+        let mut ids = match cx.ask_below(&Query::Syncs) {
+            Some(Answer::Syncs(open)) => (MAX_OUTSTANDING as u64).saturating_sub(open),
+            _ => u64::MAX,
+        };
         for key in self.waiting.keys().copied().collect::<Vec<_>>() {
             let Some(mut queue) = self.waiting.remove(&key) else { continue };
             let mut room = self.room(key, queue.front().map_or(0, |w| w.bytes), cx);
@@ -254,11 +266,12 @@ impl Entry {
                 (w.op().is_none() || !outside)
                     && held_up_by(&self.waiting, &w.msg, w.serial).is_none()
             };
-            while open && queue.front().is_some_and(goes) {
+            while open && ids > 0 && queue.front().is_some_and(goes) {
                 let Some(w) = queue.pop_front() else { break };
                 self.count -= 1;
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
+                ids -= u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
                 open = bytes < room.free_bytes && messages < room.free_messages;
                 cx.send_down(w.msg);
                 new_first(&mut queue, cx.now);
@@ -275,19 +288,19 @@ impl Entry {
     }
 
     /// Takes a call's message back, wherever it waits.
-    fn withdraw(&mut self, op: OpId, expired: bool, cx: &mut Cx<'_>) {
+    fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         if !self.calls.contains_key(&op) {
             return;
         }
-        self.expired += u64::from(expired);
+        self.expired += u64::from(cause == Withdrawal::Expired);
         if self.remote_calls.has(op) {
-            return self.end_call(op, expired, cx);
+            return self.end_call(op, cause, cx);
         }
         let found = self.waiting.iter().find_map(|(key, queue)| {
             queue.iter().position(|w| w.op() == Some(op)).map(|at| (*key, at))
         });
         let Some((key, at)) = found else {
-            return cx.raise(Dir::Down, Event::Withdraw { op, expired });
+            return cx.raise(Dir::Down, Event::Withdraw { op, cause });
         };
         let Some(queue) = self.waiting.get_mut(&key) else { return };
         let taken = queue.remove(at);
@@ -299,11 +312,10 @@ impl Entry {
         }
         if let Some(mut w) = taken {
             self.count -= 1;
-            let why = match expired {
-                true if outside(cx).is_some() => SendRefusal::NotSent { by: awaited(cx) },
-                true => SendRefusal::NotSent { by: self.room_for(&w.msg, w.serial, cx).limited_by },
-                false => SendRefusal::Withdrawn,
-            };
+            let why = cause.refusal(|| match outside(cx) {
+                Some(_) => awaited(cx),
+                None => self.room_for(&w.msg, w.serial, cx).limited_by,
+            });
             cx.discard(&mut w.msg, why);
         }
         // It may have held up another line.
@@ -425,7 +437,7 @@ impl Protocol for Entry {
     fn on_command(&mut self, cmd: Command, cx: &mut Cx<'_>) {
         match cmd {
             Command::Send(send) => self.send(send, cx),
-            Command::Cancel(op) => self.withdraw(op, false, cx),
+            Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(call) => self.fetch_state(call, cx),
             Command::Flush { op, timeout } => self.flush(op, timeout, cx),
             Command::Call(call) => self.call(*call, cx),
@@ -496,7 +508,7 @@ impl Protocol for Entry {
             }
             RETRY => self.retry(cx),
             LINGER => self.linger(cx),
-            TimerKey(op) => self.withdraw(OpId(op), true, cx),
+            TimerKey(op) => self.withdraw(OpId(op), Withdrawal::Expired, cx),
         }
     }
 
@@ -510,7 +522,7 @@ impl Protocol for Entry {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
-        let pending = !self.calls.is_empty() || self.lingering.is_some();
+        let pending = !self.calls.is_empty() || matches!(self.state, State::Lingering(_));
         if pending != self.told_pending {
             self.told_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
@@ -522,7 +534,7 @@ impl Protocol for Entry {
         let Query::WaitsAbove(dest) = q else { return None };
         let to = dest.map_or(To::All, To::One);
         let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
-        (waits || self.state == State::Closed || self.window_full && to == To::All)
+        (waits || self.state.is_closed() || self.window_full && to == To::All)
             .then_some(Answer::Held(true))
     }
 

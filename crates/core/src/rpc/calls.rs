@@ -160,6 +160,10 @@ impl Calls {
         let header = correlator(CorrelatorKind::Request, request, excluded);
         message.headers.put(ProtId::REQUEST_CORRELATOR, header);
         message.flags |= call.flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
+        if message.has(Flags::NO_RELIABILITY) {
+            // A lost one would take its credit with it.
+            message.flags |= Flags::NO_FC;
+        }
         if matches!(message.body, Body::Object(_)) {
             message.flags |= Flags::SERIALIZED;
         }

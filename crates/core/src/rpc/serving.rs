@@ -7,14 +7,14 @@
 use super::calls::correlator;
 use super::forms::{self, Form};
 use super::seen::Seen;
-use super::{Ask, CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, Requested};
-use crate::protocols::entry::LARGEST;
+use super::{Ask, CallAnswer, Failure, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested};
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{self, Body, Flags, Hints, ProtId};
-use crate::{AppEvent, Cx, Message, Time, Uuid, View, tag};
+use crate::{AppEvent, Cx, Message, Time, Uuid, View, size, tag};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 
 /// Requests of all callers.
 #[derive(Debug, Default)]
@@ -149,7 +149,11 @@ impl Serving {
 }
 
 impl Caller {
-    fn answer(self, mut answer: CallAnswer, cx: &mut Cx<'_>) -> Option<OwnAnswer> {
+    fn fail(self, message: String, cx: &mut Cx<'_>) -> Option<OwnAnswer> {
+        self.answer(CallAnswer::Failed(Failure::Error { class: None, message }), cx)
+    }
+
+    fn answer(self, answer: CallAnswer, cx: &mut Cx<'_>) -> Option<OwnAnswer> {
         let Caller { member, id, form, flags } = self;
         if id == 0 {
             return None;
@@ -160,11 +164,12 @@ impl Caller {
         if !cx.is_member(member) {
             return None;
         }
-        let (mut kind, mut body) = forms::write_answer(&answer, form);
-        if body.length() as u64 > LARGEST {
-            answer = too_large();
-            (kind, body) = forms::write_answer(&answer, form);
+        if let CallAnswer::Done(Reply::Value(value)) = &answer
+            && let Err(why) = value.check()
+        {
+            return self.fail(format!("the result is {why}"), cx);
         }
+        let (kind, body) = forms::write_answer(&answer, form);
         let mut flags = flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
         // An answer never waits for credit (DECISIONS 16): those of a caller are bounded by its own
         // calls, and whoever waits for an answer may be what holds the credit back.
@@ -172,14 +177,13 @@ impl Caller {
         if forms::is_serialized(&answer, form, &body) {
             flags |= Flags::SERIALIZED;
         }
-        cx.send_down(message(member, kind, id, body).with_flags(flags));
+        let m = message(member, kind, id, body).with_flags(flags);
+        if let Some(limit) = size::exceeded(&m, cx) {
+            return self.fail(format!("the result is over the limit of {limit} bytes"), cx);
+        }
+        cx.send_down(m);
         None
     }
-}
-
-fn too_large() -> CallAnswer {
-    let message = format!("the result is over the limit of {LARGEST} bytes");
-    CallAnswer::Failed(Failure::Error { class: None, message })
 }
 
 fn message(to: Uuid, kind: CorrelatorKind, id: i64, body: Body) -> wire::Message {

@@ -7,6 +7,7 @@ use crate::driver::{Budget, Member, Pump, threads};
 use crate::error::ConnectError;
 use crate::events::Events;
 use crate::inbox::{Inbox, Request};
+use crate::largest::Largest;
 use crate::net::Net;
 use crate::outbox::Outbox;
 use crate::receiver::{self, Receiver};
@@ -15,7 +16,7 @@ use crate::state::{Form, State, StateReader};
 use crate::{Address, tag};
 use rgroups_core::node::{Node, NodeEnv};
 use rgroups_core::plan::{ProtocolConfig, StackPlan};
-use rgroups_core::{Command, Query, Uuid};
+use rgroups_core::{Command, Uuid};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -210,7 +211,7 @@ impl ChannelBuilder {
             clock: Clock::start(),
             inbox: Inbox::new(waker),
             outbox: Outbox::new(self.inbound_limit),
-            admits_up_to: admits_up_to(&node),
+            largest: Largest::new(node.stack(), self.config.plan(), cluster),
             report_consumed: report_consumed(self.config.plan()),
             view: watch::Sender::default(),
             leading: watch::Sender::default(),
@@ -242,16 +243,6 @@ impl ChannelBuilder {
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.inbox.push(Request::Command(Command::Connect { cluster }));
         Ok((member, Arc::new(Owner { shared }), joined))
-    }
-}
-
-/// What every stack can carry: with fragmentation that is everything that has a length, without it
-/// a part of a datagram, which has room for headers then.
-fn admits_up_to(node: &Node) -> usize {
-    const CARRIED: usize = 16_000;
-    match node.stack().ask(&Query::FragmentSize) {
-        Some(_) => i32::MAX as usize,
-        None => CARRIED,
     }
 }
 

@@ -4,6 +4,7 @@ use super::Channel;
 use crate::error::{SendError, TrySendError};
 use crate::inbox::{Attempt, Inbox, Line, Request, cost_of};
 use crate::{Address, Message, Primacy};
+use rgroups_core::size::bulk;
 use rgroups_core::wire::{self, Flags};
 use rgroups_core::{Command, OpId, SendRefusal, SendResult, app};
 use tokio::sync::oneshot;
@@ -42,7 +43,7 @@ impl Drop for Waiting<'_> {
 /// Which line a message stands in, and what it costs there.
 pub(super) fn line_of(message: &Message) -> (Line, u64) {
     let line = match message.dest() {
-        _ if message.flags().contains(Flags::NO_FC) => Line::Free,
+        _ if message.sent_flags().contains(Flags::NO_FC) => Line::Free,
         None => Line::Multicast,
         Some(to) => Line::Unicast(to.0),
     };
@@ -70,7 +71,11 @@ impl Channel {
     /// the view it is sent in that stays. For "delivered" see [`Channel::send_and_wait`].
     ///
     /// Regular messages leave in the order of these calls (per destination for unicasts, in one
-    /// line for multicasts).
+    /// line for multicasts). One with [`Flags::NO_FC`], which [`Flags::NO_RELIABILITY`] implies, passes
+    /// those that wait for credit.
+    ///
+    /// With [`Flags::RSVP`] it waits for acknowledgements, as in JGroups, for `RSVP.timeout` at most.
+    /// A message that was received is sent as one of this member, and without that flag.
     ///
     /// # Cancel safety
     /// All or nothing: if the future is dropped before it resolves, either nothing is sent, or, if
@@ -78,7 +83,7 @@ impl Channel {
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
         let shared = self.shared();
         if let Some(payload) = message.bare_mut()
-            && payload.len() <= shared.admits_up_to
+            && payload.len() <= shared.largest.of(Line::Multicast)
             && !shared.is_outside()
             && shared.inbox.attempt_bare(payload)
         {
@@ -89,10 +94,12 @@ impl Channel {
         if let Some(stranger) = self.stranger(line, &message) {
             return Err(SendError::NotMember(stranger));
         }
-        let size = message.len();
-        let mut message = message.into_wire();
+        let mut message = message.into_sent()?;
         // What the stack may refuse for its size, or for its view, is asked about.
-        if size <= self.shared().admits_up_to && !self.shared().is_outside() {
+        if !message.has(Flags::RSVP)
+            && bulk(&message) <= self.shared().largest.of(line)
+            && !self.shared().is_outside()
+        {
             match inbox.attempt(line, message, cost, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
@@ -102,6 +109,10 @@ impl Channel {
         }
         match self.submit(line, cost, message).await? {
             SendResult::Refused(r) => Err(refusal(r)),
+            SendResult::Synced(o) if !o.missing.is_empty() || !o.failed.is_empty() => {
+                let by = o.missing.iter().chain(&o.failed).copied().map(Address).collect();
+                Err(SendError::Unacknowledged { by })
+            }
             _ => Ok(()),
         }
     }
@@ -148,7 +159,12 @@ impl Channel {
             });
         }
         let back = message.clone();
-        match self.shared().inbox.attempt(line, message.into_wire(), cost, true) {
+        let message = message.into_sent()?;
+        let (size, limit) = (bulk(&message) as u64, self.shared().largest.of(line) as u64);
+        if size > limit {
+            return Err(SendError::TooLarge { size, limit }.into());
+        }
+        match self.shared().inbox.attempt(line, message, cost, true) {
             Attempt::Admitted => Ok(()),
             Attempt::Closed => Err(SendError::Closed.into()),
             Attempt::NoCredit(_, blocked_on) => {

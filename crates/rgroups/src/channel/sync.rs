@@ -100,7 +100,7 @@ impl Channel {
         let inbox = &self.shared().inbox;
         let (line, cost) = line_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
-        let message = message.into_wire();
+        let message = message.into_sent()?;
         let make = |op| app::Send {
             op: Some(op),
             message,

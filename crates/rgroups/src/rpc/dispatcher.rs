@@ -319,9 +319,6 @@ impl Dispatcher {
         options: CallOptions,
     ) -> Result<Responses<ObjectValue>, RpcError> {
         let call = call.into_wire();
-        if !call.fits() {
-            return Err(RpcError::Encode { why: "more than 255 arguments".to_owned() });
-        }
         let method = match &call.method {
             Method::Named { name, .. } => name.clone(),
             Method::Numbered(number) => format!("number {number}"),
@@ -336,6 +333,11 @@ impl Dispatcher {
         ask: Ask,
         options: CallOptions,
     ) -> Result<Vec<Row>, RpcError> {
+        let writable = match &ask {
+            Ask::Bytes { method, .. } => rgroups_core::wire::check_name(method),
+            Ask::Values(call) => call.check(),
+        };
+        writable.map_err(|why| RpcError::Encode { why: why.to_string() })?;
         let channel = &self.inner.channel;
         let CallOptions { wait, timeout, flags, exclude, filter } = options;
         let filter = filter.map(|f| f.0);

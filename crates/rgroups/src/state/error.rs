@@ -54,6 +54,12 @@ pub enum StateError {
     /// The stack has no protocol for it.
     #[error("fetching a state needs STATE, STATE_SOCK or STATE_TRANSFER in the stack")]
     NotInStack,
+    /// Too many multicasts without flow control came meanwhile. They are delivered.
+    #[error("more than {limit} bytes of multicasts without flow control waited for the state")]
+    Overflow {
+        /// How many bytes of them may wait (`max_held_bytes`).
+        limit: u64,
+    },
     /// Of a state that came in parts this application took nothing more.
     #[error("this application took nothing of the state for {after:?}: {}", listed(.tried))]
     NotTaken {
@@ -118,6 +124,7 @@ impl StateError {
             StateEnd::Busy => StateError::Busy,
             StateEnd::NotInStack => StateError::NotInStack,
             StateEnd::NotTaken { after } => StateError::NotTaken { after, tried },
+            StateEnd::Overflow { limit } => StateError::Overflow { limit },
             _ => StateError::Closed,
         }
     }
@@ -134,6 +141,7 @@ impl Diagnose for StateError {
             StateError::Closed => "RG0607",
             StateError::NotTaken { .. } => "RG0608",
             StateError::NotWanted { .. } => "RG0609",
+            StateError::Overflow { .. } => "RG0610",
         }
     }
 
@@ -152,6 +160,7 @@ impl Diagnose for StateError {
             StateError::NotInStack => {
                 Some("add STATE_TRANSFER to the stack; the presets have it".into())
             }
+            StateError::Overflow { .. } => Some("ask again, or raise max_held_bytes".into()),
             StateError::NotTaken { .. } => Some(
                 "call StateReader::next until it says that there is nothing more, or drop it"
                     .into(),

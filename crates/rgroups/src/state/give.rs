@@ -56,7 +56,7 @@ impl StateResponder {
 
     /// Gives the state at once; `Ok` means, as with [`Channel::send`](crate::Channel::send), that
     /// flow control has accepted it; in a stack with STATE or STATE_SOCK, that all of it has left.
-    /// With STATE_TRANSFER at most about 2 GB (16 kB in a stack without fragmentation): a larger one
+    /// With STATE_TRANSFER at most about 2 GB (64 kB over UDP without fragmentation): a larger one
     /// is refused here, and the other member is told why.
     ///
     /// [`SendError::NotMember`]: the other member has left, or was answered already.

@@ -108,14 +108,16 @@ fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> b
             && q.to.is_merge()
             && h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
     };
+    let had_gone_on = |sender: &Uuid| {
+        let views = h.life_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
+        let last = views.into_iter().rfind(|(i, _)| h.facts[*i].at <= unknown.since);
+        last.is_some_and(|(_, v)| !v.contains(own))
+    };
     of_survivors().any(still_merging)
         || lives.iter().any(|q| went_with_others(h, *q, p, unknown))
         || lives.iter().any(|q| missed_a_merge(h, *q, p, unknown))
         || lives.iter().any(|q| was_never_there(h, *q, p, unknown))
-        || unknown
-            .of
-            .iter()
-            .all(|s| h.life_of(*s).is_some_and(|s| went_with_others(h, s, p, unknown)))
+        || !unknown.of.is_empty() && unknown.of.iter().all(had_gone_on)
         || lives.iter().any(ended)
         || stopped
         || parted

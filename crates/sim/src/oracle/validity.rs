@@ -105,11 +105,14 @@ impl Promises<'_> {
             }
             let sender = &self.lives[sent.sender.0];
             for to in alive.iter().map(|l| &self.lives[l.0]) {
+                // In total order the sequencer sends it on, until the receiver hears of the leave.
+                let gone = to.views_between(*at, rest).iter().find(|(_, v)| !v.contains(sender.id));
+                let until = gone.map_or(rest, |(i, _)| *i.max(end));
+                let reaches = |s: &Life| self.lives[s.0].one_epoch(to.id, *at, until);
                 if !self.delivered.contains_key(&(to.life, *m))
                     && (sent.to.is_none() || sent.names(to.id))
                     && stay_together(sender, to, *at, *asked)
-                    // In total order it is the sequencer that sends it on.
-&& self.senders(*m, *at, *end).iter().all(|s| self.lives[s.0].one_epoch(to.id, *at, rest))
+                    && self.senders(*m, *at, *end).iter().all(reaches)
                     && !(self.in_total_order && is_lost_with_sequencer(h, *m, to.life, *at, rest))
                 {
                     found.push(violation(h, "A14", to.life, *m, "lost by a leave, without a word"));

@@ -4,7 +4,9 @@
 use super::lines::{LineKey, Waiting};
 use super::{Entry, State};
 use crate::event::Rest;
-use crate::{Answer, AppEvent, Cx, Dir, Event, Flow, Query, SendRefusal, Time, TimerKey};
+use crate::{
+    Answer, AppEvent, Cx, Dir, Event, Flow, Query, SendRefusal, Time, TimerKey, Withdrawal,
+};
 use core::time::Duration;
 
 /// Time to look again.
@@ -18,7 +20,7 @@ const FIRST_LOOK: Duration = Duration::from_millis(2);
 const RAREST_LOOK: Duration = Duration::from_millis(100);
 
 /// A leave that waits.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lingering {
     began: Time,
     rest: Rest,
@@ -31,6 +33,9 @@ pub(super) struct Lingering {
 impl Entry {
     /// Ends the calls of the application. Whether the leave goes on at once.
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) -> Flow {
+        if matches!(self.state, State::Lingering(_)) {
+            return Flow::Stop;
+        }
         self.state = State::Closed;
         self.remote_calls.close(cx);
         let call = |_: LineKey, w: &Waiting| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
@@ -38,22 +43,21 @@ impl Entry {
         if self.addressed.is_empty() {
             return Flow::Pass;
         }
-        if self.lingering.is_none() {
-            let (began, rest) = (cx.now, Rest::default());
-            self.lingering = Some(Lingering { began, rest, moved: began, asked: false });
-            cx.raise(Dir::Down, Event::Closing);
-            // Whatever waits below after this was accepted.
-            for &op in self.calls.keys() {
-                cx.raise(Dir::Down, Event::Withdraw { op, expired: false });
-            }
-            cx.arm(LINGER, began);
+        let (began, rest) = (cx.now, Rest::default());
+        self.state = State::Lingering(Lingering { began, rest, moved: began, asked: false });
+        cx.raise(Dir::Down, Event::Closing);
+        // Whatever waits below after this was accepted.
+        for &op in self.calls.keys() {
+            cx.raise(Dir::Down, Event::Withdraw { op, cause: Withdrawal::Closed });
         }
+        cx.arm(LINGER, began);
         Flow::Stop
     }
 
     /// Leaves, or waits a little longer.
     pub(super) fn linger(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut wait) = self.lingering.take() else { return };
+        let State::Lingering(wait) = &self.state else { return };
+        let mut wait = wait.clone();
         let unsent = if wait.asked { None } else { self.unsent(cx) };
         let all_left = unsent.is_none();
         let rest = match wait.asked {
@@ -74,7 +78,7 @@ impl Entry {
             self.addressed.iter().for_each(|to| cx.raise(Dir::Down, Event::Confirm(*to)));
         }
         cx.arm(LINGER, cx.now + still.clamp(FIRST_LOOK, RAREST_LOOK));
-        self.lingering = Some(wait);
+        self.state = State::Lingering(wait);
     }
 
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {
@@ -84,7 +88,7 @@ impl Entry {
 
     /// Nothing is waited for any longer.
     pub(super) fn shut(&mut self, cx: &mut Cx<'_>) {
-        (self.state, self.lingering) = (State::Closed, None);
+        self.state = State::Closed;
         self.addressed.clear();
         self.remote_calls.close(cx);
         self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);

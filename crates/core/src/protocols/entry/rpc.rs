@@ -1,10 +1,11 @@
 //! Calls of methods, as far as they concern the order of messages and the state of the channel.
 
-use super::{Entry, LARGEST, State, outside};
+use super::{Entry, State, outside};
 use crate::rpc::{Call, CallAnswer, MAX_CALLS, Wait};
+use crate::size::too_large;
 use crate::wire::header::CorrelatorKind;
 use crate::wire::{Address, Header, ProtId};
-use crate::{Batch, Consumed, Cx, Dir, Event, OpId, Primacy, SendRefusal, TimerKey};
+use crate::{Batch, Consumed, Cx, Dir, Event, OpId, Primacy, SendRefusal, TimerKey, Withdrawal};
 use alloc::vec::Vec;
 
 impl Entry {
@@ -19,9 +20,8 @@ impl Entry {
         cx.arm(TimerKey(op.0), until);
         let unanswered = call.wait == Wait::None;
         for mut request in self.remote_calls.begin(token, call, cx) {
-            let size = request.length() as u64;
-            if size > LARGEST {
-                cx.discard(&mut request, SendRefusal::TooLarge { size, limit: LARGEST });
+            if let Some(refusal) = too_large(&request, cx) {
+                cx.discard(&mut request, refusal);
             } else {
                 if unanswered {
                     self.addressed.insert(request.dest.as_ref().and_then(Address::uuid));
@@ -50,8 +50,8 @@ impl Entry {
     }
 
     /// The deadline of the call has come, or its caller gave it up. What was not sent never is.
-    pub(super) fn end_call(&mut self, op: OpId, expired: bool, cx: &mut Cx<'_>) {
-        let waits = match expired {
+    pub(super) fn end_call(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
+        let waits = match cause == Withdrawal::Expired {
             true => self.remote_calls.expire(op, cx),
             false => self.remote_calls.withdraw(op, cx),
         };
@@ -59,12 +59,12 @@ impl Entry {
             let of_call =
                 |_, w: &super::Waiting| (w.op() == Some(op)).then_some(SendRefusal::Withdrawn);
             self.refuse_waiting(of_call, cx);
-            cx.raise(Dir::Down, Event::Withdraw { op, expired });
+            cx.raise(Dir::Down, Event::Withdraw { op, cause });
         }
     }
 
     pub(super) fn answer_request(&mut self, request: u64, answer: CallAnswer, cx: &mut Cx<'_>) {
-        if self.state == State::Closed {
+        if self.state.is_closed() {
             return;
         }
         if let Some(own) = self.serving.answer(request, answer, cx) {

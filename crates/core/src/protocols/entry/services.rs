@@ -8,7 +8,7 @@ use crate::{Cx, Dir, Event, OpId, Query, SendResult, Service};
 impl Entry {
     pub(super) fn counter(&mut self, call: CounterCall, cx: &mut Cx<'_>) {
         let why = match self.state {
-            State::Joining | State::Closed => CounterFailure::Closed,
+            State::Joining | State::Lingering(_) | State::Closed => CounterFailure::Closed,
             State::Open if cx.ask_below(&Query::Offers(Service::Counters)).is_none() => {
                 CounterFailure::NotInStack
             }
@@ -22,7 +22,7 @@ impl Entry {
 
     pub(super) fn lock(&mut self, call: LockCall, cx: &mut Cx<'_>) {
         let why = match self.state {
-            State::Joining | State::Closed => LockFailure::Closed,
+            State::Joining | State::Lingering(_) | State::Closed => LockFailure::Closed,
             State::Open if cx.ask_below(&Query::Offers(Service::Locks)).is_none() => {
                 LockFailure::NotInStack
             }

@@ -14,7 +14,7 @@ use crate::event::Rest;
 use crate::protocols::stable::who_holds_back;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, OpId, Pool,
+    Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Pool,
     Protocol, Query, Row, RowFlow, SendRefusal, Service, Spec, TimerKey, Trace, Traffic, Uuid,
     View, tag,
 };
@@ -168,7 +168,7 @@ impl Protocol for FlowControl {
             }
             (Dir::Down, Event::CallsPending(true)) => self.overdraw_all(cx),
             (Dir::Down, Event::Overrun(bytes)) => self.share_out(*bytes, cx),
-            (Dir::Down, Event::Withdraw { op, expired }) => self.withdraw(*op, *expired, cx),
+            (Dir::Down, Event::Withdraw { op, cause }) => self.withdraw(*op, *cause, cx),
             _ => {}
         }
         Flow::Pass
@@ -335,7 +335,7 @@ impl FlowControl {
     }
 
     /// Keeps the line if anything waits in it, else its blocking is over.
-    fn put_back(&mut self, dest: Option<Uuid>, line: Line, cx: &mut Cx<'_>) {
+    pub(super) fn put_back(&mut self, dest: Option<Uuid>, line: Line, cx: &mut Cx<'_>) {
         if line.is_empty() {
             self.counters.blocked_time += cx.now.since(line.blocked_since);
             let pool = self.pool;
@@ -345,7 +345,7 @@ impl FlowControl {
         }
     }
 
-    fn forget(&mut self, w: &Waiting) {
+    pub(super) fn forget(&mut self, w: &Waiting) {
         self.waiting_bytes -= w.length;
         self.waiting_messages -= 1;
     }
@@ -375,7 +375,7 @@ impl FlowControl {
     }
 
     /// If the line stands still for stability, those are limiting it too.
-    fn add_who_holds_back(&self, dest: Option<Uuid>, by: &mut Vec<Uuid>, cx: &Cx<'_>) {
+    pub(super) fn add_who_holds_back(&self, dest: Option<Uuid>, by: &mut Vec<Uuid>, cx: &Cx<'_>) {
         if self.window_full && dest.is_none() {
             let more = who_holds_back(cx);
             by.extend(more.into_iter().filter(|m| !by.contains(m)).collect::<Vec<_>>());
@@ -534,65 +534,6 @@ impl FlowControl {
         }
         self.refuse_bound(cx);
         self.pump_all(cx);
-    }
-
-    /// What was to leave in the view before and has not may not wait any longer.
-    fn refuse_bound(&mut self, cx: &mut Cx<'_>) {
-        let was_full = self.is_full();
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
-            let Some(mut line) = self.lines.remove(&dest) else { continue };
-            let taken = line.take_bound(cx.now, self.settings.max_block_time);
-            self.put_back(dest, line, cx);
-            for mut w in taken {
-                self.forget(&w);
-                cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
-            }
-        }
-        if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::RoomAgain);
-        }
-    }
-
-    fn refuse_line(&mut self, dest: Option<Uuid>, why: &SendRefusal, cx: &mut Cx<'_>) {
-        let was_full = self.is_full();
-        let Some(mut line) = self.lines.remove(&dest) else { return };
-        let all: Vec<Waiting> = line.take_all().collect();
-        for mut w in all {
-            self.forget(&w);
-            cx.discard(&mut w.msg, why.clone());
-        }
-        self.put_back(dest, line, cx);
-        if was_full {
-            cx.raise(Dir::Up, Event::RoomAgain);
-        }
-    }
-
-    fn withdraw(&mut self, op: OpId, expired: bool, cx: &mut Cx<'_>) {
-        let was_full = self.is_full();
-        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
-        for dest in lines {
-            let mut by = self.blockers(dest, cx.local());
-            self.add_who_holds_back(dest, &mut by, cx);
-            let Some(mut line) = self.lines.remove(&dest) else { continue };
-            let taken = line.withdraw(op, cx.now, self.settings.max_block_time);
-            self.put_back(dest, line, cx);
-            let any = !taken.is_empty();
-            for mut w in taken {
-                self.forget(&w);
-                let why = match expired {
-                    true => SendRefusal::NotSent { by: by.clone() },
-                    false => SendRefusal::Withdrawn,
-                };
-                cx.discard(&mut w.msg, why);
-            }
-            if any {
-                self.pump(dest, cx);
-            }
-        }
-        if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::RoomAgain);
-        }
     }
 }
 

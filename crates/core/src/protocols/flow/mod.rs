@@ -13,6 +13,7 @@ mod debtors;
 mod gauges;
 mod grants;
 mod line;
+mod refusing;
 mod rows;
 mod shares;
 #[cfg(test)]

@@ -14,6 +14,9 @@ use bytes::Bytes;
 /// More unfinished messages of one sender than this are refused: an honest sender has a few.
 const MAX_OPEN: usize = 1024;
 
+/// Of unreliable messages fragments may never come: only so many of a sender are kept, the latest.
+const MAX_UNRELIABLE: usize = 16;
+
 /// (multicast, out of band): what of one sender arrives in order.
 pub(super) type Class = (bool, bool);
 
@@ -38,6 +41,8 @@ pub(super) struct Assembler {
 #[derive(Debug, Default)]
 struct Sender {
     open: BTreeMap<i64, Assembly>,
+    /// The last unreliable ones that began.
+    unreliable: VecDeque<i64>,
     /// Counted messages in order of their first fragment, from then until the application took
     /// them.
     turns: BTreeMap<Class, VecDeque<Turn>>,
@@ -91,6 +96,9 @@ impl Assembler {
         };
         let sender = self.senders.entry(src).or_default();
         if !sender.open.contains_key(&f.id) {
+            if m.has(wire::Flags::NO_RELIABILITY) {
+                sender.make_room_for_unreliable(f.id, settled);
+            }
             if sender.open.len() >= MAX_OPEN {
                 add(settled, receipt);
                 return Outcome::Refused(DropReason::OverLimit);
@@ -205,6 +213,16 @@ impl Assembler {
 }
 
 impl Sender {
+    fn make_room_for_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
+        self.unreliable.retain(|id| self.open.contains_key(id));
+        if self.unreliable.len() >= MAX_UNRELIABLE
+            && let Some(oldest) = self.unreliable.pop_front().and_then(|id| self.open.remove(&id))
+        {
+            self.remove_turn(oldest.class, oldest.serial, settled);
+        }
+        self.unreliable.push_back(id);
+    }
+
     fn begin(&mut self, f: FragHeader, class: Class, serial: u32, pool: Pool) {
         self.open.insert(
             f.id,

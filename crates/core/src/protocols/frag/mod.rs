@@ -20,7 +20,7 @@ use crate::batch::Marks;
 use crate::wire::{self, Header, Hints, ProtId};
 use crate::{
     Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Group, Interests, Message, Protocol,
-    Query, Row, RowFlow, SendRefusal, SendToken, Service, Spec, Traffic,
+    Query, Row, RowFlow, SendRefusal, SendToken, Service, Spec, Traffic, size,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -127,7 +127,10 @@ impl Protocol for Frag2 {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
-        if msg.length() <= self.frag_size {
+        // The first fragment has the headers, and a digest among them grows with the group.
+        let carried = size::exceeded(msg, cx).map_or(usize::MAX, |limit| limit.max(1) as usize);
+        let frag_size = self.frag_size.min(carried);
+        if size::bulk(msg) <= frag_size {
             return Flow::Pass;
         }
         let mut whole = core::mem::take(msg);
@@ -143,7 +146,7 @@ impl Protocol for Frag2 {
             self.own.insert(id, whole.wire.clone());
         }
         let mut first_token = Some(first_token);
-        for fragment in split::fragments(whole.wire, id, self.frag_size) {
+        for fragment in split::fragments(whole.wire, id, frag_size) {
             self.fragments_sent += 1;
             let mut fragment = Message::from(fragment);
             fragment.token = first_token.take();
@@ -197,6 +200,7 @@ impl Protocol for Frag2 {
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
         match q {
             Query::FragmentSize => Some(Answer::Bytes(self.frag_size as u64)),
+            Query::Carries => Some(Answer::Bytes(size::LARGEST)),
             Query::Reassembling(m) => Some(Answer::Bytes(self.assembler.bytes_of(*m))),
             Query::HalfReceived => Some(Answer::HalfReceived(self.assembler.half_received())),
             _ => None,

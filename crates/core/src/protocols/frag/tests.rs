@@ -362,3 +362,16 @@ fn a_deadline_before_admission_withdraws_and_after_it_changes_nothing() {
     c.run(5 * SECOND);
     assert_eq!(c.delivered[1].len(), 2);
 }
+
+#[test]
+fn unreliable_messages_that_stay_unfinished_keep_no_other_out() {
+    let mut s = Solo::new(1, [frag2(100)].into());
+    s.install(view(1, &[1, 2]));
+    let large = wire::Message::multicast(Body::bytes(pattern(150)));
+    for n in 10..2_000 {
+        let unreliable = large.clone().with_flags(Flags::NO_RELIABILITY);
+        s.arrive(2, split::fragments(unreliable, n, 100).remove(0));
+    }
+    s.arrive_all(2, fragments(large, 100));
+    assert_eq!(s.delivered().len(), 1);
+}

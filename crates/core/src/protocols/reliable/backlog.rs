@@ -10,6 +10,7 @@ use crate::protocols::flow::{RefusedWhole, fragment_of};
 use crate::wire::Hints;
 use crate::{
     AppEvent, Cx, Dir, Event, Flow, Message, OpId, Pool, SendRefusal, Time, TimerKey, Trace, Uuid,
+    Withdrawal,
 };
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -150,7 +151,7 @@ impl Backlog {
     pub(super) fn withdraw(
         &mut self,
         op: OpId,
-        expired: bool,
+        cause: Withdrawal,
         by: impl Fn(Option<Uuid>) -> Vec<Uuid>,
         cx: &mut Cx<'_>,
     ) {
@@ -168,10 +169,7 @@ impl Backlog {
         let taken: Vec<Waiting> = line.list.drain(first..=first + siblings).collect();
         for mut w in taken {
             self.forget(&w);
-            let why = match expired {
-                true => SendRefusal::NotSent { by: by(dest) },
-                false => SendRefusal::Withdrawn,
-            };
+            let why = cause.refusal(|| by(dest));
             cx.discard(&mut w.msg, why);
         }
         self.end_if_empty(dest, cx);

@@ -175,8 +175,8 @@ impl Protocol for Rsvp {
                 self.close(cx);
                 self.close_flushes(cx);
             }
-            (Dir::Down, Event::Withdraw { op, expired })
-                if self.withdraw(*op, *expired, cx) || self.withdraw_flush(*op, cx) =>
+            (Dir::Down, Event::Withdraw { op, cause })
+                if self.withdraw(*op, *cause, cx) || self.withdraw_flush(*op, cx) =>
             {
                 return Flow::Stop;
             }

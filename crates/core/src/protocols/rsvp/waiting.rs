@@ -6,7 +6,7 @@ use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Cx, Dir, Event, Flow, Message, OpId, Query, SendRefusal, SendToken,
-    SyncLevel, Time, TimerKey, Trace, Uuid, View, tag,
+    SyncLevel, Time, TimerKey, Trace, Uuid, View, Withdrawal, tag,
 };
 use alloc::vec::Vec;
 
@@ -377,12 +377,12 @@ impl Rsvp {
 
     /// The caller gave up. A message that is not admitted anywhere is taken back below; else only
     /// the wait ends. True: the layers below have nothing to do.
-    pub(super) fn withdraw(&mut self, op: OpId, expired: bool, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) -> bool {
         let Some((id, sync)) = self.syncs.iter().find(|(_, s)| s.op == Some(op)) else {
             return false;
         };
         let (id, admitted) = (*id, sync.admitted);
-        if admitted && !expired {
+        if admitted && cause != Withdrawal::Expired {
             self.finish(id, SyncEnd::Abandoned, cx);
         }
         admitted

@@ -10,8 +10,8 @@ use crate::protocols::reliable::multicast_number;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Address, Decode, Header, ProtId, Reader};
 use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Message, Pool, Query, Receipt,
-    Trace, Uuid, View, tag,
+    Answer, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Message, Ordered, Pool, Query,
+    Receipt, Trace, Uuid, View, tag,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -261,7 +261,8 @@ impl Sequencer {
         let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return };
         let SequencerHeader { kind, seqno, flush_ack } = *h;
         let receipt = m.receipt;
-        let (sender, m) = match kind {
+        let ordered = multicast_number(&m).map(|number| Ordered { by: src, number, own: seqno });
+        let (sender, mut m) = match kind {
             SequencerKind::Bcast => {
                 m.headers.remove(ProtId::SEQUENCER);
                 (src, m)
@@ -273,7 +274,6 @@ impl Sequencer {
                 Some((sender, inner)) => {
                     let mut inner = Message::from(inner);
                     inner.receipt = self.receipt(src, sender, receipt);
-                    inner.ordered = multicast_number(&m).map(|n| Box::new((src, n)));
                     (sender, inner)
                 }
                 None => {
@@ -289,6 +289,7 @@ impl Sequencer {
         if !self.is_news(sender, seqno, flush_ack, cx) {
             return settle(src, receipt, cx);
         }
+        m.ordered = ordered.map(Box::new);
         if let Some(batch) = run.push(sender, m, room) {
             self.uniform.deliver(batch, cx);
         }

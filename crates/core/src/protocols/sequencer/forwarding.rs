@@ -9,7 +9,7 @@ use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequ
 use crate::protocols::flow::fragment_of;
 use crate::wire::header::{Sequencer2Header, SequencerKind};
 use crate::wire::{self, Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
-use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, tag};
+use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, size, tag};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -243,6 +243,17 @@ impl Sequencer {
         if self.refused.takes_too(msg, cx) {
             return;
         }
+        // A sequencer that has no credit for it could tell nobody.
+        let limit = self.most_credit.saturating_sub(size::WRAPPING);
+        let size =
+            size::bulk(msg) + if msg.headers.is_empty() { 0 } else { size::encoded(&msg.headers) };
+        if size as u64 > limit {
+            return self.refused.refuse(
+                msg,
+                SendRefusal::TooLarge { size: size as u64, limit },
+                cx,
+            );
+        }
         if msg.hints.contains(Hints::DONT_BLOCK) && self.would_block(msg.length(), cx) {
             let by = self.limited_by(msg.length(), cx);
             return self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
@@ -345,7 +356,7 @@ impl Sequencer {
     }
 
     /// Takes a call's message back while it waits here.
-    pub(super) fn withdraw(&mut self, op: OpId, expired: bool, cx: &mut Cx<'_>) {
+    pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
         let waits = |s: &Sent| s.token.as_ref().and_then(SendToken::op) == Some(op);
         let Some(at) = self.own.messages.iter().position(waits) else { return };
         // What is in the line of flow control comes back from there.
@@ -353,10 +364,7 @@ impl Sequencer {
         if in_line && at == self.own.left {
             return;
         }
-        let why = match expired {
-            true => SendRefusal::NotSent { by: self.sequencer().into_iter().collect() },
-            false => SendRefusal::Withdrawn,
-        };
+        let why = cause.refusal(|| self.sequencer().into_iter().collect());
         self.own.give_up(at, &why, cx);
         self.tell_of_room(cx);
     }

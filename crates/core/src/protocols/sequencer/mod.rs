@@ -29,8 +29,8 @@ use crate::protocols::flow::RefusedWhole;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Flags, Header, Hints, ProtId};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row,
-    RowFlow, SendRefusal, Service, Spec, TimerKey, Traffic, Uuid, View, tag,
+    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Pool, Protocol,
+    Query, Row, RowFlow, SendRefusal, Service, Spec, TimerKey, Traffic, Uuid, View, tag,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -83,6 +83,8 @@ pub struct Sequencer {
     in_line: Option<InLine>,
     next_key: u64,
     refused: RefusedWhole,
+    /// What a multicast may cost, if the sequencer is configured like this member.
+    most_credit: u64,
     /// The layers above may wait for room.
     was_full: bool,
     counters: Counters,
@@ -135,6 +137,7 @@ impl Sequencer {
             in_line: None,
             next_key: 1,
             refused: RefusedWhole::default(),
+            most_credit: u64::MAX,
             was_full: false,
             counters: Counters::default(),
         }
@@ -218,6 +221,9 @@ impl Sequencer {
         let former = self.sequencer();
         let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
+        if let Some(Answer::Credits(accounts)) = cx.ask_below(&Query::Credits(Pool::Multicast)) {
+            self.most_credit = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
+        }
         self.uniform.leave_view(view, cx);
         self.delivering.enter(former, view);
         self.ordering.forget_leavers(view, cx);
@@ -368,7 +374,7 @@ impl Protocol for Sequencer {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Withdraw { op, expired }) => self.withdraw(*op, *expired, cx),
+            (Dir::Down, Event::Withdraw { op, cause }) => self.withdraw(*op, *cause, cx),
             _ => {}
         }
         Flow::Pass

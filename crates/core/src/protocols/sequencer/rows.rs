@@ -88,9 +88,11 @@ impl Sequencer {
             let (receipt, wrapping) =
                 (row.account.receipt(&payload), (payload.len() - inner.len()) as u32);
             let news = self.is_news(sender, seqno, false, cx);
-            if let Some(over) =
-                run.take_if(|r| !news || (r.src, r.account.wrapping) != (sender, wrapping))
-            {
+            let continues = |r: &Row| {
+                (r.src, r.account.wrapping) == (sender, wrapping)
+                    && r.own_span().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)
+            };
+            if let Some(over) = run.take_if(|r| !news || !continues(r)) {
                 self.uniform.deliver_row(over, cx);
             }
             if !news {
@@ -107,7 +109,7 @@ impl Sequencer {
                         wrapping,
                         ..row.account
                     },
-                    order: Order::By(row.src),
+                    order: Order::By { sequencer: row.src, own: seqno },
                     ..Row::sent(sender, Vec::new())
                 }
             });

@@ -9,7 +9,7 @@ use core::time::Duration;
 crate::attributes! {
     /// Settings of STATE_TRANSFER (`org.jgroups.protocols.pbcast.STATE_TRANSFER`).
     pub struct StateTransferConfig for "STATE_TRANSFER" {
-        /// How many bytes of multicasts without flow control may wait for a state; more are dropped.
+        /// How many bytes of multicasts without flow control may wait for a state; with more the call fails.
         /// Those with flow control wait at their senders. Default 16M. Not in JGroups.
         max_held_bytes: ByteSize = ByteSize(16_000_000),
     }
@@ -30,7 +30,7 @@ crate::attributes! {
         /// if there is one; otherwise it is waited for. 0: never. Default 20 s. Not in JGroups.
         takeover_after: Duration = Duration::from_secs(20),
         /// As with STATE_TRANSFER: how many bytes of multicasts without flow control may wait for a
-        /// state; more are dropped. Default 16M. Not in JGroups.
+        /// state; with more the call fails. Default 16M. Not in JGroups.
         max_held_bytes: ByteSize = ByteSize(16_000_000),
     }
 }

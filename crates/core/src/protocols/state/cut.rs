@@ -3,16 +3,57 @@
 //! The digest names one number for each sender, so a cut is exact only at a moment at which one number
 //! says what was delivered, and at which the asking member can have everything behind it.
 
+use super::dialect::{Dialect, Said};
 use super::held::Contained;
 use super::own_digest;
-use crate::wire::SeqnoPair;
-use crate::{Answer, Cx, Digest, Query, Uuid, tag};
+use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
+use crate::wire::{Body, Header, ProtId, SeqnoPair};
+use crate::{Answer, Cx, Digest, Message, Query, Uuid, tag};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 
 /// So many former members are named unasked: they may have come and gone while the question travelled.
 /// Few, because the digest is a header, and must fit into a packet.
 const LATEST_FORMER: usize = 4;
+
+/// What a state contains.
+#[derive(Debug, Default)]
+pub(super) struct Cut {
+    /// By the numbers of multicasts.
+    pub(super) digest: Digest,
+    /// In total order, by the senders' own numbers too ([`super::applied`]).
+    pub(super) applied: Digest,
+}
+
+impl Cut {
+    /// What the answer `m`, with that header, says of it.
+    pub(super) fn read(header: &Said, m: &Message) -> Option<Self> {
+        let applied = match m.headers.get(ProtId::SEQUENCER2) {
+            Some(Header::StateTransfer(h)) => Digest::from_wire(h.digest.as_ref()?)?,
+            _ => Digest::default(),
+        };
+        Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied })
+    }
+
+    /// The answer that says it.
+    pub(super) fn answer(
+        &self,
+        dialect: Dialect,
+        to: Uuid,
+        socket: Option<SocketAddr>,
+        body: Body,
+    ) -> Message {
+        let mut m = dialect.message(to, StreamingKind::Response, Some(&self.digest), socket, body);
+        if tag::is_rgroups(to) && !self.applied.is_empty() {
+            let (kind, digest) = (StateTransferKind::Response, Some(self.applied.to_wire()));
+            let header = Header::StateTransfer(Box::new(StateTransferHeader { kind, digest }));
+            m.headers.put(ProtId::SEQUENCER2, header);
+        }
+        m
+    }
+}
 
 /// What this member has delivered, at the end of a turn.
 #[derive(Debug)]

@@ -9,6 +9,8 @@
 //! provider leaves, refuses or says nothing more, the next member is asked and everything begins
 //! anew, because the state of another member has another cut.
 
+use super::applied::Applied;
+use super::cut::Cut;
 use super::dialect::{Dialect, Said};
 use super::held::{Held, Item};
 use super::incoming::Incoming;
@@ -17,8 +19,7 @@ use crate::app::{FetchState, FetchedState, StateAttempt, StateEnd, StateFailure,
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Flags, Reader};
 use crate::{
-    Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid,
-    View, tag,
+    Batch, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid, View, tag,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -241,24 +242,24 @@ impl StateTransfer {
         if !expected {
             return self.not_wanted(src, cx);
         }
-        let Some(digest) = h.digest.as_ref().and_then(Digest::from_wire) else {
+        let Some(cut) = Cut::read(h, m) else {
             return self.no_state_from(src, "its answer does not say what it contains".into(), cx);
         };
-        if a.is_ahead_of(&digest, cx) {
+        if a.is_ahead_of(&cut.digest, cx) {
             return self.behind(src, cx);
         }
         if self.settings.dialect != Dialect::Whole {
-            return self.state_begins(src, digest, h.socket, cx);
+            return self.state_begins(src, cut, h.socket, cx);
         }
         let state = m.body.as_bytes().cloned();
-        self.fetched(src, &digest, state, cx);
+        self.fetched(src, &cut, state, cx);
     }
 
     /// The state is here, all of it.
     pub(super) fn fetched(
         &mut self,
         src: Uuid,
-        digest: &Digest,
+        Cut { digest, applied }: &Cut,
         state: Option<bytes::Bytes>,
         cx: &mut Cx<'_>,
     ) {
@@ -271,6 +272,7 @@ impl StateTransfer {
         let untold = |m: Uuid| a.had.get(m).is_some() && digest.get(m).is_none();
         let left = a.held.highest().into_iter().filter(|(m, _)| untold(*m) && !cx.is_member(*m));
         self.contained.set(contains.iter().copied().chain(left));
+        self.contained.applied = Applied::of(applied);
         let fetched = FetchedState { provider: src, state, contains };
         cx.answer_fetch(a.call.op, Ok(Some(fetched)));
         self.release(a.held, cx);
@@ -393,12 +395,12 @@ impl StateTransfer {
         let Fetch::Asking(a) = &mut self.fetch else {
             return self.leave_out(batch, cx);
         };
-        let src = batch.src;
         let mut taken = batch.like();
         batch.take_all().into_iter().for_each(|m| taken.push(m));
-        for m in a.held.messages(taken, self.settings.max_held_bytes) {
-            cx.drop_from_peer(DropReason::OverLimit, Some(src));
-            cx.settle(Consumed::one(src, m.receipt));
+        a.held.messages(taken);
+        let limit = self.settings.max_held_bytes;
+        if a.held.exempt() > limit {
+            self.end_fetch(StateEnd::Overflow { limit }, cx);
         }
     }
 

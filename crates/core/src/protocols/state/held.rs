@@ -1,8 +1,9 @@
 //! What waits above the network for a state: multicasts and views, in order.
 
+use super::applied::Applied;
 use crate::wire::Hints;
 use crate::wire::SeqnoPair;
-use crate::{Batch, Consumed, Digest, Message, Pool, Uuid, View};
+use crate::{Batch, Consumed, Digest, Pool, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,27 +33,18 @@ impl Held {
         self.items.push_back(Item::View(v));
     }
 
-    /// Keeps `batch`; gives back what is over the limit.
-    pub(super) fn messages(&mut self, mut batch: Batch, limit: u64) -> Vec<Message> {
-        let mut over = Vec::new();
-        let exempt = &mut self.exempt;
-        batch.retain(|m| {
-            if m.receipt.pool != Pool::Exempt {
-                return true;
-            }
-            let cost = (m.length() as u64).max(LEAST);
-            let fits = *exempt + cost <= limit;
-            match fits {
-                true => *exempt += cost,
-                false => over.push(core::mem::take(m)),
-            }
-            fits
-        });
+    pub(super) fn messages(&mut self, batch: Batch) {
+        let exempt = batch.messages().iter().filter(|m| m.receipt.pool == Pool::Exempt);
+        self.exempt += exempt.map(|m| (m.length() as u64).max(LEAST)).sum::<u64>();
         self.messages += batch.len() as u64;
         if !batch.is_empty() {
             self.items.push_back(Item::Messages(batch));
         }
-        over
+    }
+
+    /// Bytes of messages without flow control.
+    pub(super) fn exempt(&self) -> u64 {
+        self.exempt
     }
 
     /// The highest number that waits of each sender.
@@ -85,6 +77,7 @@ pub(super) struct Contained {
     upto: BTreeMap<Uuid, i64>,
     /// Of whom something came that is not contained.
     passed: Vec<Uuid>,
+    pub(super) applied: Applied,
 }
 
 impl Contained {
@@ -121,21 +114,23 @@ impl Contained {
     pub(super) fn leave_out(&mut self, batch: &mut Batch) -> Vec<Consumed> {
         let (src, oob) = (batch.src, batch.oob);
         let mut owed = Vec::new();
-        if self.upto.is_empty() {
+        if self.upto.is_empty() && batch.messages().iter().all(|m| m.ordered.is_none()) {
             return owed;
         }
         let passed = &mut self.passed;
         batch.retain(|m| {
             let Some((of, n)) = m.numbered(src) else { return true };
-            let Some(upto) = self.upto.get(&of) else { return true };
-            let contained = n <= *upto;
+            let upto = self.upto.get(&of);
+            let again =
+                m.ordered.as_ref().is_some_and(|o| !self.applied.advance(src, o.own, o.own));
+            let contained = again || upto.is_some_and(|upto| n <= *upto);
             if contained && crate::rpc::calls::is_request(m) {
                 m.hints |= Hints::IN_STATE;
                 return true;
             }
             match contained {
                 true => owed.push(Consumed::one(src, m.receipt)),
-                false if !oob && passed.last() != Some(&of) => passed.push(of),
+                false if upto.is_some() && !oob && passed.last() != Some(&of) => passed.push(of),
                 false => {}
             }
             !contained

@@ -1,8 +1,9 @@
 //! A state that comes in parts: what has come, what the application has taken, and what the
 //! provider may send.
 
+use super::cut::Cut;
 use super::room::{RoomPayload, Wish};
-use crate::{Consumed, Digest, Message, Time, Uuid, tag};
+use crate::{Consumed, Message, Time, Uuid, tag};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -19,7 +20,7 @@ pub(super) struct Incoming {
     pub(super) provider: Uuid,
     pub(super) attempt: u64,
     /// What the state contains.
-    pub(super) digest: Digest,
+    pub(super) cut: Cut,
     /// Bytes that have come. Over a connection (STATE_SOCK) it is the application that sees them.
     arrived: u64,
     taken: u64,
@@ -36,11 +37,11 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    pub(super) fn new(provider: Uuid, attempt: u64, digest: Digest, now: Time) -> Self {
+    pub(super) fn new(provider: Uuid, attempt: u64, cut: Cut, now: Time) -> Self {
         Self {
             provider,
             attempt,
-            digest,
+            cut,
             arrived: 0,
             taken: 0,
             granted: 0,

@@ -13,6 +13,7 @@
 //!
 //! JGroups members are served and asked in the same way; they replace their windows by the digest.
 
+mod applied;
 mod config;
 mod cut;
 mod dialect;
@@ -33,15 +34,15 @@ use self::serve::Serving;
 use crate::app::StateEnd;
 use crate::batch::Marks;
 use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::size::LARGEST;
 use crate::wire::header::StreamingKind;
 use crate::wire::{self, Flags};
 use crate::{
-    Answer, Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Group, Message, Query, Row,
-    RowFlow, SendRefusal, TimerKey, Uuid,
+    Answer, Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Group, Query, Row, RowFlow,
+    SendRefusal, TimerKey, Uuid,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 
 /// The wait of [`fetch`] is over.
 const FETCH: TimerKey = TimerKey(0);
@@ -51,9 +52,6 @@ const FLUSH: TimerKey = TimerKey(1);
 const STREAMS: TimerKey = TimerKey(2);
 /// Parts have left: more may follow.
 const MORE: TimerKey = TimerKey(3);
-
-/// Lengths on the wire are 32-bit and signed; the rest is for headers.
-const LARGEST: u64 = i32::MAX as u64 - 1_000_000;
 
 /// The layer. See the module documentation.
 #[derive(Debug)]
@@ -140,20 +138,8 @@ impl StateTransfer {
         }
     }
 
-    fn message(
-        &self,
-        to: Uuid,
-        kind: StreamingKind,
-        digest: Option<&Digest>,
-        socket: Option<SocketAddr>,
-        body: wire::Body,
-    ) -> Message {
-        self.settings.dialect.message(to, kind, digest, socket, body)
-    }
-
     fn close(&mut self, cx: &mut Cx<'_>) {
         self.end_fetch(StateEnd::Closed, cx);
-        self.contained.clear();
         self.unfinished.clear();
         let open: Vec<Uuid> = self.serving.open.keys().copied().collect();
         for to in open {
@@ -190,6 +176,7 @@ impl Protocol for StateTransfer {
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
+        self.contained.clear();
         self.close(cx);
     }
 
@@ -203,7 +190,11 @@ impl Protocol for StateTransfer {
     }
 
     fn row_up(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
-        if self.concerns(row.numbered_by()) { RowFlow::Apart } else { RowFlow::Pass }
+        let passes = !self.concerns(row.numbered_by())
+            && row
+                .own_span()
+                .is_none_or(|(first, last)| self.contained.applied.advance(row.src, first, last));
+        if passes { RowFlow::Pass } else { RowFlow::Apart }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -226,6 +217,7 @@ impl Protocol for StateTransfer {
                 Flow::Pass
             }
             (Dir::Up, Event::View(view)) => {
+                self.contained.applied.enter(view);
                 self.unfinished.retain(|m| view.contains(*m));
                 for gone in self.serving.gone(view) {
                     self.abandon(gone, "the other member has left", cx);

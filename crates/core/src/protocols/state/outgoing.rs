@@ -10,8 +10,9 @@ use super::dialect::Dialect;
 use super::room::{RoomPayload, Wish};
 use super::serve::Step;
 use crate::protocols::suspensions::Suspension;
+use crate::size::carried_below;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Flags};
+use crate::wire::{Body, Flags, Headers};
 use crate::{AppEvent, Cx, Dir, DropReason, Event, SendRefusal, SendToken, Time, Trace, Uuid, tag};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -89,13 +90,13 @@ impl StateTransfer {
         whole: bool,
         cx: &mut Cx<'_>,
     ) {
-        let Some(Step::Asked { request, digest }) = self.serving.open.remove(&to) else { return };
+        let Some(Step::Asked { request, cut }) = self.serving.open.remove(&to) else { return };
         #[cfg(feature = "mutants")]
-        let digest = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
-            true => super::own_digest(cx),
-            false => digest,
+        let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
+            true => super::cut::Cut { digest: super::own_digest(cx), ..cut },
+            false => cut,
         };
-        let mut m = self.message(to, StreamingKind::Response, Some(&digest), socket, Body::Empty);
+        let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);
         let ours = tag::is_rgroups(to);
         m.flags |= exempt(to);
         cx.send_down(m);
@@ -142,7 +143,8 @@ impl StateTransfer {
 
     /// Sends what there is room for.
     fn pump(&mut self, to: Uuid, cx: &mut Cx<'_>) {
-        let (dialect, most) = (self.settings.dialect, self.settings.part as u64);
+        let most = carried_below(&Headers::default(), cx).min(self.settings.part as u64);
+        let dialect = self.settings.dialect;
         let Some(Step::Giving(out)) = self.serving.open.get_mut(&to) else { return };
         let before = out.sent;
         while let Some(next) = out.queue.front_mut() {
@@ -190,7 +192,7 @@ impl StateTransfer {
     /// STATE_EOF: everything has left.
     fn end_stream(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Some(Step::Giving(out)) = self.serving.open.remove(&to) else { return };
-        let mut m = self.message(to, StreamingKind::Eof, None, None, Body::Empty);
+        let mut m = self.settings.dialect.message(to, StreamingKind::Eof, None, None, Body::Empty);
         m.flags |= exempt(to);
         cx.send_down(m);
         self.counters.states_sent += 1;

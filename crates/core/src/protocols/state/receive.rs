@@ -2,13 +2,14 @@
 //! taken them; the provider sends no more than there is room for, so a state of any size needs the
 //! memory of one window.
 
+use super::cut::Cut;
 use super::dialect::Dialect;
 use super::fetch::{Fetch, Step};
 use super::incoming::Incoming;
 use super::room::{RoomPayload, Wish};
 use super::{FETCH, StateTransfer};
 use crate::app::{StateEnd, StateOutcome, TakeState, Taken};
-use crate::{Answer, AppEvent, Consumed, Cx, Digest, DropReason, Message, Query, Trace, Uuid, tag};
+use crate::{Answer, AppEvent, Consumed, Cx, DropReason, Message, Query, Trace, Uuid, tag};
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -28,7 +29,7 @@ impl StateTransfer {
     pub(super) fn state_begins(
         &mut self,
         src: Uuid,
-        digest: Digest,
+        cut: Cut,
         socket: Option<SocketAddr>,
         cx: &mut Cx<'_>,
     ) {
@@ -37,7 +38,7 @@ impl StateTransfer {
         }
         let Fetch::Asking(a) = &mut self.fetch else { return };
         let (op, attempt) = (a.call.op, self.attempts);
-        a.step = Step::Receiving(Incoming::new(src, attempt, digest, cx.now));
+        a.step = Step::Receiving(Incoming::new(src, attempt, cut, cx.now));
         cx.trace(|| Trace::State { what: "begins", with: src });
         cx.tell(AppEvent::StateBegins { op, attempt, provider: src, socket });
         self.tell_room(cx);
@@ -116,8 +117,8 @@ impl StateTransfer {
         let Fetch::Asking(a) = &mut self.fetch else { return };
         let Step::Receiving(i) = &mut a.step else { return };
         if i.complete() {
-            let (provider, digest) = (i.provider, core::mem::take(&mut i.digest));
-            self.fetched(provider, &digest, None, cx);
+            let (provider, cut) = (i.provider, core::mem::take(&mut i.cut));
+            self.fetched(provider, &cut, None, cx);
         }
     }
 

@@ -6,18 +6,18 @@
 //! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
 //! [`super::outgoing`] says.
 
-use super::cut::{History, Obstacle};
+use super::cut::{Cut, History, Obstacle};
 use super::dialect::{Dialect, Said};
 use super::fetch::Fetch;
 use super::outgoing::{Outgoing, PART, exempt};
-use super::{FLUSH, LARGEST, StateTransfer};
+use super::{FLUSH, StateTransfer};
 use crate::app::{AnswerState, StateAnswer};
 use crate::protocols::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception};
 use crate::{
     Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Query, SendRefusal, SendToken, Time,
-    Trace, Uuid, View, tag,
+    Trace, Uuid, View, size, tag,
 };
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -53,7 +53,7 @@ pub(super) enum Step {
         until: Time,
     },
     /// The application was asked.
-    Asked { request: u64, digest: Digest },
+    Asked { request: u64, cut: Cut },
     /// Its state is on the way in parts.
     Giving(Outgoing),
 }
@@ -155,7 +155,8 @@ impl StateTransfer {
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.tell(AppEvent::StateRequested { request, by: *requester });
             let digest = self.contained.added_to(history.digest_for(*requester, wanted));
-            *step = Step::Asked { request, digest };
+            let cut = Cut { digest, applied: self.contained.applied.numbers() };
+            *step = Step::Asked { request, cut };
         }
         for (requester, why) in refused {
             self.serving.open.remove(&requester);
@@ -249,19 +250,16 @@ impl StateTransfer {
         token: Option<SendToken>,
         cx: &mut Cx<'_>,
     ) {
-        let Some(Step::Asked { request, digest }) = self.serving.open.remove(&a.to) else { return };
+        let Some(Step::Asked { request, cut }) = self.serving.open.remove(&a.to) else { return };
         #[cfg(feature = "mutants")]
-        let digest = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
-            true => super::own_digest(cx),
-            false => digest,
+        let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
+            true => Cut { digest: super::own_digest(cx), ..cut },
+            false => cut,
         };
-        let size = state.map_or(0, |s| s.len() as u64);
-        if size > LARGEST {
-            let why = SendRefusal::TooLarge { size, limit: LARGEST };
+        let mut m = cut.answer(Dialect::Whole, a.to, None, Body::Bytes(state.cloned()));
+        if let Some(why) = size::too_large(&m, cx) {
             return self.not_sent(a.to, token, why, cx);
         }
-        let body = Body::Bytes(state.cloned());
-        let mut m = self.message(a.to, StreamingKind::Response, Some(&digest), None, body);
         m.token = Some(cx.own_token_for(request, a.op));
         self.serving.sending.insert(request, (a.to, token));
         cx.send_down(m);
@@ -329,7 +327,7 @@ impl StateTransfer {
         let mut body = BytesMut::new();
         Exception::encode_nullable(Some(&exception), &mut body);
         let body = Body::Bytes(Some(body.freeze()));
-        let mut m = self.message(to, StreamingKind::Failure, None, None, body);
+        let mut m = self.settings.dialect.message(to, StreamingKind::Failure, None, None, body);
         if self.settings.dialect == Dialect::Streamed {
             m.flags |= exempt(to);
         }

@@ -12,7 +12,7 @@ use crate::testkit::{Solo, id};
 use crate::testkit_cluster::tagged;
 use crate::wire::header::StreamingHeader;
 use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
-use crate::{AppEvent, Command, OpId, Protocol, SendResult, View};
+use crate::{AppEvent, Command, Message, OpId, Protocol, SendResult, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec;

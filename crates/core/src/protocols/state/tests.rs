@@ -329,3 +329,20 @@ fn without_the_protocol_a_call_says_so() {
     let failure = fetched(&mut m).expect("it ends").expect_err("no state");
     assert_eq!(failure.end, StateEnd::NotInStack);
 }
+
+#[test]
+fn too_much_without_flow_control_fails_the_call_and_is_delivered() {
+    let mut m = member();
+    fetch(&mut m, None);
+    for n in 1..=20 {
+        let large =
+            wire::Message { body: Body::bytes(alloc::vec![0; 1_000_000]), ..numbered(n, "") };
+        m.arrive(3, large);
+    }
+    let told = m.told();
+    let overflow = StateEnd::Overflow { limit: 16_000_000 };
+    assert!(told.iter().any(
+        |ev| matches!(ev, AppEvent::StateFetched { result: Err(f), .. } if f.end == overflow)
+    ));
+    assert_eq!(told.iter().filter(|ev| matches!(ev, AppEvent::Deliver(_))).count(), 20);
+}

@@ -70,6 +70,19 @@ impl TransportConfig {
             TransportConfig::Tcp(_) | TransportConfig::InProcess(_) => None,
         }
     }
+
+    /// The largest frame that is sent, and taken by a member with the same settings, in bytes.
+    #[must_use]
+    pub fn frame_limit(&self) -> Option<u64> {
+        match self {
+            TransportConfig::Tcp(c) => {
+                [c.send_queue_bytes.0, c.max_length.0].into_iter().filter(|n| *n > 0).min()
+            }
+            TransportConfig::Udp(_) | TransportConfig::InProcess(_) => {
+                self.packet_limit().map(|n| n as u64)
+            }
+        }
+    }
 }
 
 impl From<UdpConfig> for TransportConfig {

@@ -14,6 +14,7 @@ mod unresolved;
 pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
 use crate::net::{NetEvent, NetOp};
+use crate::size::{HEADROOM, LARGEST};
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Header, ProtId};
 use crate::{
@@ -131,7 +132,7 @@ impl Transport {
         }
     }
 
-    /// Refuses what no packet can carry: without fragmentation above, that is the sender's error.
+    /// Refuses what no packet can carry. What is numbered must not get so far ([`crate::size`]).
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
         // A packet with one message begins with version and packet flags.
         const PACKET_START: usize = 3;
@@ -237,8 +238,15 @@ impl Protocol for Transport {
         Flow::Pass
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        matches!(q, Query::PacketSize).then(|| Answer::Bytes(self.config.max_size() as u64))
+    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
+        match q {
+            Query::PacketSize => Some(Answer::Bytes(self.config.max_size() as u64)),
+            Query::Carries => {
+                let around = HEADROOM + group.cluster.len() as u64;
+                Some(Answer::Bytes(self.config.frame_limit()?.saturating_sub(around).min(LARGEST)))
+            }
+            _ => None,
+        }
     }
 
     fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {

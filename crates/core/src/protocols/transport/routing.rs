@@ -75,8 +75,15 @@ impl Transport {
 
     fn bundle(&mut self, target: Target, m: Message, cx: &mut Cx<'_>) {
         let src = Address::from(cx.local());
+        let alone = m.body.travels_alone();
+        if alone && let Some(before) = self.bundler.close(target) {
+            self.transmit(before, cx);
+        }
         if let Some(full) = self.bundler.add(target, m, &src, &cx.group().cluster) {
             self.transmit(full, cx);
+        }
+        if alone && let Some(own) = self.bundler.close(target) {
+            self.transmit(own, cx);
         }
     }
 

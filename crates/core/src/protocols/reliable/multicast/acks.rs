@@ -287,9 +287,9 @@ impl ReliableMulticast {
                 }
             }
             Event::CallsPending(true) => self.acknowledge_due(cx),
-            Event::Withdraw { op, expired } => {
+            Event::Withdraw { op, cause } => {
                 let by = acks.blockers(&self.own.window, cx.local());
-                acks.backlog.withdraw(*op, *expired, |_| by.clone(), cx);
+                acks.backlog.withdraw(*op, *cause, |_| by.clone(), cx);
                 self.purge_own(cx);
             }
             _ => {}

@@ -206,8 +206,8 @@ impl ReliableUnicast {
                 }
                 self.pump(cx.local(), cx);
             }
-            Event::Withdraw { op, expired } => {
-                bounds.backlog.withdraw(*op, *expired, only, cx);
+            Event::Withdraw { op, cause } => {
+                bounds.backlog.withdraw(*op, *cause, only, cx);
                 // The next in its line may be smaller.
                 for m in cx.group().members().to_vec() {
                     self.pump(m, cx);

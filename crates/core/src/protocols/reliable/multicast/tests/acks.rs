@@ -259,7 +259,7 @@ fn a_message_that_must_not_wait_is_refused_with_the_reason() {
 fn a_waiting_message_can_be_taken_back() {
     let mut a = sender(10);
     a.sent();
-    a.event_down(Event::Withdraw { op: OpId(9), expired: true });
+    a.event_down(Event::Withdraw { op: OpId(9), cause: crate::Withdrawal::Expired });
     let told = a.told();
     let not_sent = |ev: &AppEvent| {
         matches!(ev, AppEvent::Resolved { op: OpId(9), result: SendResult::Refused(SendRefusal::NotSent { by }) }
