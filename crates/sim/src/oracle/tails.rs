@@ -108,9 +108,14 @@ fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> b
             && q.to.is_merge()
             && h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
     };
+    // The wait may have begun for another view, which this one has replaced.
+    let announced = h.facts_of(p.life).find_map(|(_, f)| match f.what {
+        What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => Some(f.at),
+        _ => None,
+    });
     let had_gone_on = |sender: &Uuid| {
         let views = h.life_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
-        let last = views.into_iter().rfind(|(i, _)| h.facts[*i].at <= unknown.since);
+        let last = views.into_iter().rfind(|(i, _)| Some(h.facts[*i].at) <= announced);
         last.is_some_and(|(_, v)| !v.contains(own))
     };
     of_survivors().any(still_merging)
