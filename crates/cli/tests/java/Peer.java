@@ -384,10 +384,19 @@ public class Peer implements Receiver {
         check(multicast);
     }
 
+    /** A view may overtake the request for discovery in which its joiner says its name. */
+    private static String awaitName(Address member) {
+        long end = System.nanoTime() + 1_000_000_000L;
+        while (NameCache.get(member) == null && System.nanoTime() < end) {
+            java.util.concurrent.locks.LockSupport.parkNanos(5_000_000L);
+        }
+        return String.valueOf(NameCache.get(member));
+    }
+
     @Override
     public void viewAccepted(View v) {
         String names = v.getMembers().stream()
-                .map(m -> String.valueOf(NameCache.get(m)))
+                .map(Peer::awaitName)
                 .collect(Collectors.joining(","));
         known.addAll(v.getMembers());
         String kind = v instanceof MergeView ? "merge" : "view";
