@@ -405,3 +405,26 @@ fn what_a_state_contains_is_left_out_when_it_is_ordered_once_more() {
         assert_eq!([delivered(&c, "J"), delivered(&c, "K")], [[new]; 2], "{rows}, {size}");
     }
 }
+
+/// What A orders while the merged view waits leaves after that view. C, which lacks the view, must not take it for the order.
+#[test]
+fn a_sequencer_that_a_merge_relieves_orders_nothing_for_who_lags_behind() {
+    let mut relieved = 0;
+    for seed in 1..8 {
+        let mut c = group(seed, ordered(quick()), &["A", "B", "C", "D"]);
+        c.partition(&[&["A", "C"], &["B", "D"]]);
+        until_sizes(&mut c, &["A", "B", "C", "D"], 2);
+        lose(&mut c, None, "C", "GMS", "VIEW");
+        c.heal();
+        until_sizes(&mut c, &["B"], 4);
+        if c.view("B").and_then(|v| c.history().life_of(v.coordinator())) != c.life("B") {
+            continue;
+        }
+        relieved += 1;
+        let sent = [cast(&mut c, "B"), cast(&mut c, "A")];
+        until_sizes(&mut c, &["A"], 4);
+        c.run_for(MOMENT);
+        assert_eq!((delivered(&c, "A"), delivered(&c, "C")), (sent.into(), vec![]), "seed {seed}");
+    }
+    assert!(relieved > 0);
+}

@@ -6,6 +6,7 @@
 
 use super::Sequencer;
 use super::seen::Seen;
+use super::void::is_void;
 use crate::protocols::reliable::multicast_number;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Address, Decode, Header, ProtId, Reader};
@@ -127,7 +128,7 @@ impl Delivering {
         self.former = ordered.filter(|m| *m != next).collect();
     }
 
-    /// What a sequencer had ordered when a merge relieved it leaves in the merged view and looks early.
+    /// What a sequencer had ordered when a merge relieved it may come in the merged view and look early.
     /// Its senders have forwarded it again; once that is delivered, it must not keep its credit.
     pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
@@ -163,7 +164,7 @@ impl Sequencer {
             !super::is_outside(m)
                 && matches!(m.headers.get(ProtId::SEQUENCER), Some(Header::Sequencer(_)))
         };
-        let ordered: Vec<Message> = match batch.messages().iter().all(ours) {
+        let mut ordered: Vec<Message> = match batch.messages().iter().all(ours) {
             true => batch.take_all(),
             false => {
                 let (ordered, rest) = batch.take_all().into_iter().partition(ours);
@@ -171,6 +172,7 @@ impl Sequencer {
                 ordered
             }
         };
+        ordered.extract_if(.., |m| is_void(m)).for_each(|m| settle(src, m.receipt, cx));
         if ordered.is_empty() {
             return;
         }

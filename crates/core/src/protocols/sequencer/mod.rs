@@ -23,6 +23,9 @@ mod seen;
 #[cfg(test)]
 mod tests;
 mod uniform;
+mod void;
+
+pub(crate) use void::void_if_relieved;
 
 use crate::event::{Rest, Room};
 use crate::protocols::flow::RefusedWhole;

@@ -18,6 +18,7 @@ use super::super::ReliableMulticast;
 use super::payload::{Commit, Cut, Own, Report};
 use super::ranges::{Ranges, after};
 use super::{PATIENCE, Run, Step, decision, hand_up};
+use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::{Flags, ProtId};
 use crate::{Batch, Cx, Dir, Duration, Event, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
@@ -301,6 +302,7 @@ impl ReliableMulticast {
             cx.deliver_up(batch);
         }
         for mut msg in waiting {
+            void_if_relieved(&mut msg, cx);
             self.number(&mut msg, cx);
             cx.send_down(msg);
         }
