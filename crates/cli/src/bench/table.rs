@@ -163,7 +163,9 @@ async fn measure(load: &Load) -> Result<Value, String> {
     match last.filter(|_| done.status.success()) {
         Some(result) => Ok(result),
         None => {
-            Err(complaint.lines().find(|l| !l.trim().is_empty()).unwrap_or("no result").to_owned())
+            // Members have logged before it.
+            let error = complaint.lines().find(|l| l.starts_with("error"));
+            Err(error.or(complaint.lines().last()).unwrap_or("no result").to_owned())
         }
     }
 }

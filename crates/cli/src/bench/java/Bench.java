@@ -27,9 +27,9 @@ import org.jgroups.View;
 import org.jgroups.blocks.MethodCall;
 import org.jgroups.blocks.RequestOptions;
 import org.jgroups.blocks.RpcDispatcher;
-import org.jgroups.protocols.MFC;
 import org.jgroups.protocols.RSVP;
 import org.jgroups.protocols.SEQUENCER;
+import org.jgroups.protocols.pbcast.GMS;
 import org.jgroups.protocols.TP;
 import org.jgroups.stack.ProtocolStack;
 import org.jgroups.util.NameCache;
@@ -116,8 +116,9 @@ public class Bench implements Receiver {
             transport.setPortRange(nodes);
         }
         if (args.length > 5) {
+            // Above flow control it stands still under this load, when the first credit is used up.
             channel.getProtocolStack()
-                    .insertProtocol(new SEQUENCER(), ProtocolStack.Position.ABOVE, MFC.class);
+                    .insertProtocol(new SEQUENCER(), ProtocolStack.Position.ABOVE, GMS.class);
         }
         Bench bench = new Bench(nodes);
         String role = System.getProperty("bench.role");
