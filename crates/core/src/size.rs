@@ -1,7 +1,7 @@
 //! How large a message may be. That must be known before it is numbered: one that has a number and fits no
 //! datagram holds up all that follow it, for ever.
 
-use crate::wire::{self, Body, Counter, Encode};
+use crate::wire::{self, Body, Encode};
 use crate::{Answer, Cx, Query, SendRefusal};
 
 /// JGroups' lengths are 32-bit and signed; the rest is for headers.
@@ -20,7 +20,7 @@ const SMALL: usize = 16_000;
 #[must_use]
 pub fn bulk(m: &wire::Message) -> usize {
     match m.body {
-        Body::Composite(_) | Body::Batch { .. } => encoded(m),
+        Body::Composite(_) | Body::Batch { .. } => m.encoded_len(),
         _ => m.length(),
     }
 }
@@ -29,7 +29,7 @@ pub fn bulk(m: &wire::Message) -> usize {
 pub(crate) fn carried_below(headers: &wire::Headers, cx: &Cx<'_>) -> u64 {
     match cx.ask_below(&Query::Carries) {
         Some(Answer::Bytes(most)) if headers.is_empty() => most,
-        Some(Answer::Bytes(most)) => most.saturating_sub(encoded(headers) as u64),
+        Some(Answer::Bytes(most)) => most.saturating_sub(headers.encoded_len() as u64),
         _ => LARGEST,
     }
 }
@@ -43,10 +43,4 @@ pub(crate) fn exceeded(m: &wire::Message, cx: &Cx<'_>) -> Option<u64> {
 /// The same as a refusal.
 pub(crate) fn too_large(m: &wire::Message, cx: &Cx<'_>) -> Option<SendRefusal> {
     exceeded(m, cx).map(|limit| SendRefusal::TooLarge { size: bulk(m) as u64, limit })
-}
-
-pub(crate) fn encoded(what: &impl Encode) -> usize {
-    let mut counter = Counter::default();
-    what.encode(&mut counter);
-    counter.0
 }

@@ -246,7 +246,7 @@ impl Sequencer {
         // A sequencer that has no credit for it could tell nobody.
         let limit = self.most_credit.saturating_sub(size::WRAPPING);
         let size =
-            size::bulk(msg) + if msg.headers.is_empty() { 0 } else { size::encoded(&msg.headers) };
+            size::bulk(msg) + if msg.headers.is_empty() { 0 } else { msg.headers.encoded_len() };
         if size as u64 > limit {
             return self.refused.refuse(
                 msg,
