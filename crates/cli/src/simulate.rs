@@ -1,5 +1,6 @@
 //! `sim`: clusters from one seed.
 
+mod checked;
 mod covered;
 mod scale;
 mod small;
@@ -21,9 +22,9 @@ const TELL_EVERY: u64 = 100;
 /// Runs the command. Exit code 6: a check found something.
 pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
-        SimAction::Run { seeds, first, shape, threads, coverage } => {
+        SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
             let threads = threads.unwrap_or_else(processors).max(1);
-            run_seeds(*first, *seeds, &tasks(shape)?, threads, *coverage, json)
+            run_seeds(*first, *seeds, &tasks(shape)?, threads, *coverage, floors.as_deref(), json)
         }
         SimAction::Replay { seed, shape, hash, only, quiet } => {
             let tasks = tasks(shape)?;
@@ -101,8 +102,10 @@ fn run_seeds(
     tasks: &[Task],
     threads: usize,
     coverage: bool,
+    floors: Option<&Path>,
     json: bool,
 ) -> Result<u8, Failure> {
+    let floors = floors.map(checked::floors).transpose()?;
     let began = Instant::now();
     let done = AtomicU64::new(0);
     let summary = swarm::run(first..first + n, tasks, threads, &|outcome| {
@@ -137,8 +140,9 @@ fn run_seeds(
             t.time.as_secs_f64()
         ));
     }
+    let reached = checked::report(&summary.tally, floors.as_ref(), json);
     covered::report(&summary.coverage, coverage, json);
-    Ok(if failed == 0 { 0 } else { 6 })
+    Ok(if failed == 0 && reached { 0 } else { 6 })
 }
 
 /// A failing seed: what it violates, and the command that repeats it.

@@ -30,6 +30,11 @@ pub(crate) enum SimAction {
         /// which changes of the membership met. What none of them went through is always told.
         #[arg(long)]
         coverage: bool,
+        /// Exit with code 6 if an invariant was checked less often than this file requires.
+        ///
+        /// Each line has an invariant, a minimum count and a minimum share: `C5 20000 85%`.
+        #[arg(long, value_name = "FILE")]
+        floors: Option<PathBuf>,
     },
     /// Run one seed and print its transcript.
     Replay {

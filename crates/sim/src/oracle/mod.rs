@@ -13,6 +13,8 @@ pub mod counters;
 pub mod credits;
 pub mod delivery;
 mod faults;
+pub mod floors;
+mod limit;
 pub mod locks;
 pub mod maps;
 pub mod memory;
@@ -28,6 +30,7 @@ pub mod states;
 pub mod sync;
 pub mod synchrony;
 pub mod tails;
+pub mod tally;
 pub mod timeliness;
 pub mod transport;
 pub mod twins;
@@ -36,6 +39,8 @@ mod validity;
 pub mod views;
 pub mod windows;
 pub mod wire;
+
+pub use limit::Limit;
 
 use crate::history::{History, Phase, What};
 use bounds::Bounds;

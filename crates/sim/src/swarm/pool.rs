@@ -3,6 +3,7 @@
 
 use super::{Outcome, Stats, Task, run_seed};
 use crate::coverage::Coverage;
+use crate::oracle::tally::Tally;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -18,6 +19,8 @@ pub struct Summary {
     pub total: Stats,
     /// What they went through.
     pub coverage: Coverage,
+    /// The cases that the oracles checked and exempted.
+    pub tally: Tally,
 }
 
 /// Which of several tasks a seed runs.
@@ -65,6 +68,7 @@ pub fn run(
 impl Summary {
     fn add(&mut self, mut o: Outcome) {
         self.coverage.add(std::mem::take(&mut o.coverage));
+        self.tally.add(&o.tally);
         self.seeds += 1;
         self.total.messages += o.stats.messages;
         self.total.deliveries += o.stats.deliveries;

@@ -9,6 +9,7 @@ use crate::coverage::Coverage;
 use crate::history::{MessageId, Phase, What};
 use crate::network::Link;
 use crate::oracle::bounds::Bounds;
+use crate::oracle::tally::{self, Tally};
 use crate::oracle::{self, Conditions, Violation, twins};
 use rgroups_core::map::Change;
 use rgroups_core::plan::ProtocolConfig;
@@ -34,6 +35,8 @@ pub struct Outcome {
     pub stats: Stats,
     /// What it went through.
     pub coverage: Coverage,
+    /// The cases that the oracles checked and exempted.
+    pub tally: Tally,
 }
 
 /// How much happened in a run.
@@ -102,16 +105,19 @@ pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
     let cluster = execute(c, keep_lines);
-    let mut violations = oracle::check_all(cluster.history(), &conditions(c));
-    // What a member is given in a state it does not deliver.
-    if c.tuning.uniform && !conditions(c).states {
-        violations.extend(oracle::uniform::check(cluster.history()));
-    }
+    let (violations, tally) = tally::collect(|| {
+        let mut violations = oracle::check_all(cluster.history(), &conditions(c));
+        // What a member is given in a state it does not deliver.
+        if c.tuning.uniform && !conditions(c).states {
+            violations.extend(oracle::uniform::check(cluster.history()));
+        }
+        violations
+    });
     let stats = stats(&cluster);
     let hash = cluster.transcript().hash();
     let lines = cluster.transcript().lines().to_vec();
     let coverage = cluster.coverage();
-    (Outcome { seed: c.seed, violations, transcript_hash: hash, stats, coverage }, lines)
+    (Outcome { seed: c.seed, violations, transcript_hash: hash, stats, coverage, tally }, lines)
 }
 
 fn execute(c: &Configuration, keep_lines: bool) -> Cluster {

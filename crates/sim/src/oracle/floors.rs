@@ -1,0 +1,81 @@
+//! Lower bounds on a [`Tally`]. They fail a swarm whose oracles have stopped checking.
+
+use super::tally::Tally;
+use std::str::FromStr;
+
+/// The contents of a floors file.
+///
+/// Each line has an invariant, the minimum number of checked cases, and the minimum percentage of
+/// its cases that is checked rather than exempted: `C5 20000 85%`. `#` starts a comment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Floors(Vec<Floor>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Floor {
+    invariant: String,
+    checked: u64,
+    percent: u64,
+}
+
+impl Floor {
+    fn parse(line: &str) -> Option<Self> {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [invariant, checked, percent] = fields[..] else { return None };
+        let percent = percent.strip_suffix('%')?.parse().ok().filter(|p| *p <= 100)?;
+        Some(Self { invariant: invariant.to_owned(), checked: checked.parse().ok()?, percent })
+    }
+}
+
+impl FromStr for Floors {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let lines = text.lines().map(|l| l.split('#').next().unwrap_or_default().trim());
+        let floors = (1..).zip(lines).filter(|(_, l)| !l.is_empty()).map(|(n, line)| {
+            Floor::parse(line).ok_or_else(|| {
+                format!("line {n}: expected `INVARIANT COUNT PERCENT%`, found {line:?}")
+            })
+        });
+        floors.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl Floors {
+    /// Describes each floor that `tally` does not reach.
+    #[must_use]
+    pub fn missed(&self, tally: &Tally) -> Vec<String> {
+        let missed = self.0.iter().filter_map(|floor| {
+            let counts = tally.of(&floor.invariant);
+            let (checked, percent) = (counts.checked, counts.percent_checked());
+            (checked < floor.checked || percent < floor.percent).then(|| {
+                format!(
+                    "{}: {checked} cases checked ({percent}%), but the floor is {} ({}%)",
+                    floor.invariant, floor.checked, floor.percent
+                )
+            })
+        });
+        missed.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Limit, tally};
+    use super::*;
+
+    #[test]
+    fn a_low_count_a_low_share_and_an_absent_invariant_miss_their_floors() {
+        let (_, tally) = tally::collect(|| {
+            tally::checked("C5", 3);
+            tally::violates("C5", true, Some(Limit::Backpressure))
+        });
+        let missed = |text: &str| text.parse::<Floors>().unwrap().missed(&tally).len();
+        assert_eq!(missed("# comment\n\nC5 3 75% # reached"), 0);
+        assert_eq!(missed("C5 4 75%\nC5 3 76%\nC6 1 0%"), 3);
+    }
+
+    #[test]
+    fn a_malformed_line_is_named() {
+        assert!("C5 3 75%\nC6 3".parse::<Floors>().unwrap_err().starts_with("line 2:"));
+    }
+}

@@ -1,0 +1,105 @@
+//! The documented limits that an oracle may cite when it exempts a case.
+
+use std::fmt;
+
+macro_rules! limits {
+    ($($(#[$doc:meta])* $name:ident = $anchor:literal,)*) => {
+        /// A limit or known defect that `docs/guarantees.md` describes under a heading of its own.
+        ///
+        /// An oracle cannot exempt a case without naming one; see [`tally`](super::tally).
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Limit {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Limit {
+            /// Every limit.
+            pub const ALL: &[Limit] = &[$(Limit::$name,)*];
+
+            /// The anchor of the heading in `docs/guarantees.md`.
+            #[must_use]
+            pub fn anchor(self) -> &'static str {
+                match self {
+                    $(Limit::$name => $anchor,)*
+                }
+            }
+        }
+    };
+}
+
+limits! {
+    /// Sender and receiver did not stay in a common view.
+    SeparatedMembers = "separated-members",
+    /// The sender crashed, so its last messages may reach nobody.
+    CrashedSender = "crashed-sender",
+    /// `close` reported that messages had not arrived, or the leave was not confirmed.
+    IncompleteClose = "incomplete-close",
+    /// A survivor raised `TailUnknown`.
+    UnknownTail = "unknown-tail",
+    /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
+    NoTailRepair = "no-tail-repair-with-nakack4",
+    /// The end of a sequencer's stream was lost, and an event said so.
+    LostSequencerTail = "lost-sequencer-tail",
+    /// A member raised `NotSynchronous`.
+    UnsynchronizedView = "unsynchronized-view",
+    /// A member raised `NotUniform`.
+    NonUniformDelivery = "non-uniform-delivery",
+    /// The message was sent before the receiver joined or merged.
+    SentBeforeJoin = "messages-sent-before-a-join",
+    /// The network duplicated an unreliable message.
+    UnreliableDuplicates = "duplicated-unreliable-messages",
+    /// A time bound does not hold while a fault is active.
+    DeadlinesDuringFaults = "time-bounds-during-faults",
+    /// Flow control delayed the message.
+    Backpressure = "backpressure",
+    /// A paused process cannot notice that a timeout has expired.
+    PausedProcess = "paused-process",
+    /// A live member could not answer while it was being verified.
+    UnresponsiveMember = "unresponsive-member",
+    /// Members that could not reach each other installed different views.
+    ConcurrentViews = "concurrent-views",
+    /// The network was cut in one direction only, or between some pairs only.
+    PartialConnectivity = "partial-connectivity",
+    /// A sender that has excluded a receiver no longer waits for it.
+    ExcludedReceiver = "memory-of-an-excluded-receiver",
+    /// The two ends of a new credit account disagree about traffic that was in flight.
+    CreditDrift = "credit-drift",
+    /// Faults cause retransmissions and requests that turn out to be unnecessary.
+    RedundantRetransmissions = "redundant-retransmissions",
+    /// Half or more of the last primary view crashed.
+    LostMajority = "lost-majority",
+    /// A quorum of restarted processes founded a new chain of primary views.
+    QuorumRestart = "quorum-restart",
+    /// Every up-to-date replica of a map was lost.
+    LostReplicas = "lost-replicas",
+    /// Known defect: fencing tokens start again in a new group.
+    FencingTokenReset = "fencing-tokens-can-decrease",
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.anchor())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The anchor that Markdown renderers derive from a heading.
+    fn anchor(heading: &str) -> String {
+        let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+        kept.collect::<String>().to_lowercase().replace(' ', "-")
+    }
+
+    #[test]
+    fn every_limit_has_a_heading_in_the_guarantees() {
+        let page = include_str!("../../../../docs/guarantees.md");
+        let headings = page.lines().filter_map(|l| l.strip_prefix("### "));
+        let anchors: Vec<String> = headings.map(anchor).collect();
+        for limit in Limit::ALL {
+            let n = anchors.iter().filter(|a| *a == limit.anchor()).count();
+            assert_eq!(n, 1, "docs/guarantees.md needs exactly one heading for #{limit}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Counts how many cases each oracle checked, and how many it exempted under which [`Limit`].
+//!
+//! A *case* is one obligation, such as one message at one receiver. An oracle reports each case to
+//! [`violates`], or to [`checked`] if no limit can apply. The counts go to the innermost [`collect`]
+//! of the calling thread and are discarded if there is none.
+//!
+//! ```
+//! use rgroups_sim::oracle::{Limit, tally};
+//!
+//! let (delivered, sender_crashed) = (false, true);
+//! let (violated, counts) = tally::collect(|| {
+//!     tally::violates("C5", delivered, sender_crashed.then_some(Limit::CrashedSender))
+//! });
+//! assert!(!violated);
+//! assert_eq!(counts.of("C5").exempted(), 1);
+//! ```
+
+use super::Limit;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+thread_local! {
+    static CURRENT: RefCell<Option<Tally>> = const { RefCell::new(None) };
+}
+
+/// Case counts by invariant. A time bound is counted apart from its invariant, as `C5/time`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally(BTreeMap<&'static str, Counts>);
+
+/// The cases of one invariant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Cases in which a failure would have been reported.
+    pub checked: u64,
+    /// Cases in which it would not, by the limit that applied.
+    pub limits: BTreeMap<Limit, Exempted>,
+}
+
+/// The cases of one invariant to which one limit applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Exempted {
+    /// All of them.
+    pub cases: u64,
+    /// Those that would have been violations. An exemption that is never needed can be deleted.
+    pub needed: u64,
+}
+
+impl Counts {
+    /// Exempted cases under all limits.
+    #[must_use]
+    pub fn exempted(&self) -> u64 {
+        self.limits.values().map(|e| e.cases).sum()
+    }
+
+    /// Checked cases as a percentage of all cases, rounded down; 0 if there were none.
+    #[must_use]
+    pub fn percent_checked(&self) -> u64 {
+        (self.checked * 100).checked_div(self.checked + self.exempted()).unwrap_or(0)
+    }
+}
+
+impl Tally {
+    /// The counts of one invariant; zero if it had no case.
+    #[must_use]
+    pub fn of(&self, invariant: &str) -> Counts {
+        self.0.get(invariant).cloned().unwrap_or_default()
+    }
+
+    /// Every invariant with its counts, in catalogue order (A2 before A10).
+    #[must_use]
+    pub fn rows(&self) -> Vec<(&'static str, &Counts)> {
+        let mut rows: Vec<_> = self.0.iter().map(|(name, counts)| (*name, counts)).collect();
+        rows.sort_by_key(|(name, _)| {
+            let digits = name.matches(|c: char| c.is_ascii_digit()).count();
+            (name.chars().next(), digits)
+        });
+        rows
+    }
+
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Tally) {
+        for (invariant, theirs) in &other.0 {
+            let ours = self.0.entry(invariant).or_default();
+            ours.checked += theirs.checked;
+            for (limit, exempted) in &theirs.limits {
+                let sum = ours.limits.entry(*limit).or_default();
+                sum.cases += exempted.cases;
+                sum.needed += exempted.needed;
+            }
+        }
+    }
+}
+
+/// Runs `oracles` and returns their result with the cases that they recorded.
+pub fn collect<T>(oracles: impl FnOnce() -> T) -> (T, Tally) {
+    let outer = CURRENT.replace(Some(Tally::default()));
+    let result = oracles();
+    (result, CURRENT.replace(outer).unwrap_or_default())
+}
+
+fn record(invariant: &'static str, update: impl FnOnce(&mut Counts)) {
+    CURRENT.with_borrow_mut(|tally| {
+        if let Some(tally) = tally {
+            update(tally.0.entry(invariant).or_default());
+        }
+    });
+}
+
+/// Records `cases` cases to which no limit applies.
+pub fn checked(invariant: &'static str, cases: usize) {
+    record(invariant, |counts| counts.checked += cases as u64);
+}
+
+/// Records one case and returns whether it is a violation: the property does not hold and no limit
+/// applies.
+pub fn violates(invariant: &'static str, holds: bool, limit: Option<Limit>) -> bool {
+    record(invariant, |counts| match limit {
+        None => counts.checked += 1,
+        Some(limit) => {
+            let exempted = counts.limits.entry(limit).or_default();
+            exempted.cases += 1;
+            exempted.needed += u64::from(!holds);
+        }
+    });
+    !holds && limit.is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failed_case_without_a_limit_is_a_violation() {
+        let limit = Some(Limit::Backpressure);
+        let cases = [(true, None), (false, None), (true, limit), (false, limit), (true, limit)];
+        let (found, mut tally) = collect(|| cases.map(|(holds, l)| violates("C5", holds, l)));
+        assert_eq!(found, [false, true, false, false, false]);
+        tally.add(&tally.clone());
+        let counts = tally.of("C5");
+        assert_eq!((counts.checked, counts.percent_checked()), (4, 40));
+        assert_eq!(counts.limits[&Limit::Backpressure], Exempted { cases: 6, needed: 2 });
+    }
+
+    #[test]
+    fn rows_are_in_catalogue_order() {
+        let ((), tally) = collect(|| ["B1", "A10", "A2"].into_iter().for_each(|i| checked(i, 1)));
+        let names: Vec<&str> = tally.rows().into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["A2", "A10", "B1"]);
+    }
+}
