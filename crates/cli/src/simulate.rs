@@ -2,6 +2,7 @@
 
 mod checked;
 mod covered;
+mod replay;
 mod scale;
 mod small;
 
@@ -10,7 +11,7 @@ use crate::failure::Failure;
 use crate::output;
 use rgroups_sim::explore::{self, Found, Limits, Situation, Victim};
 use rgroups_sim::script;
-use rgroups_sim::swarm::{self, Outcome, Profile, Selection, Stack, Task};
+use rgroups_sim::swarm::{self, Feature, Generator, Outcome, Profile, Selection, Tasks};
 use serde_json::json;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,16 +25,14 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
         SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
             let threads = threads.unwrap_or_else(processors).max(1);
-            run_seeds(*first, *seeds, &tasks(shape)?, threads, *coverage, floors.as_deref(), json)
+            run_seeds(*first, *seeds, &generator(shape)?, threads, *coverage, floors.as_deref(), json)
         }
-        SimAction::Replay { seed, shape, hash, only, quiet } => {
-            let tasks = tasks(shape)?;
+        SimAction::Replay { source, save, shape, hash, only, quiet } => {
             let part = Selection { only: only.clone(), quiet: *quiet };
-            replay(*seed, swarm::task_of(*seed, &tasks), &part, *hash, json)
+            replay::run(source, &generator(shape)?, &part, save.as_deref(), *hash, json)
         }
         SimAction::Shrink { seed, shape, within } => {
-            let tasks = tasks(shape)?;
-            small::shrink(*seed, swarm::task_of(*seed, &tasks), *within, json)
+            small::shrink(*seed, &generator(shape)?.task(*seed), *within, json)
         }
         SimAction::Scale { members, transport, kinds } => {
             let medium = transport.parse().map_err(Failure::usage)?;
@@ -60,46 +59,56 @@ fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// One task for each profile.
-fn tasks(shape: &SimShape) -> Result<Vec<Task>, Failure> {
-    if shape.members == 0 || shape.members > 100 {
+/// The generator that the options describe.
+fn generator(shape: &SimShape) -> Result<Generator, Failure> {
+    fn parsed<T>(
+        option: Option<&String>,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, Failure> {
+        option.map(|text| parse(text)).transpose().map_err(Failure::usage)
+    }
+    if shape.members.is_some_and(|n| !(1..=100).contains(&n)) {
         return Err(Failure::usage("--members: 1 to 100"));
     }
-    let stack: Stack = shape.stack.parse().map_err(|e: String| Failure::usage(e))?;
-    let sends = shape.sends || shape.profile == "sends";
-    let SimShape { primary, vsync, order, calls, counters, states, locks, maps, members, .. } =
-        *shape;
-    let task = |profile| Task {
-        stack,
-        sends,
-        primary,
-        vsync,
-        order,
-        calls,
-        counters,
-        states,
-        locks,
-        maps,
-        rows: shape.rows,
-        ..Task::new(profile, members)
+    let features = [
+        (Feature::Sends, shape.sends.or((shape.profile == "sends").then_some(true))),
+        (Feature::Primary, shape.primary),
+        (Feature::Vsync, shape.vsync),
+        (Feature::Order, shape.order),
+        (Feature::Calls, shape.calls),
+        (Feature::Counters, shape.counters),
+        (Feature::States, shape.states),
+        (Feature::Locks, shape.locks),
+        (Feature::Maps, shape.maps),
+        (Feature::Rows, shape.rows),
+        (Feature::Flags, shape.flags),
+        (Feature::Payloads, shape.payloads),
+    ];
+    let generator = Generator {
+        profiles: match shape.profile.as_str() {
+            "all" => Vec::new(),
+            names => Profile::listed(names).map_err(Failure::usage)?,
+        },
+        members: shape.members,
+        stack: parsed(shape.stack.as_ref(), str::parse)?,
+        transport: parsed(shape.transport.as_ref(), str::parse)?,
+        features: features.into_iter().filter_map(|(f, on)| Some((f, on?))).collect(),
+        uniform: shape.uniform,
+        policy: parsed(shape.policy.as_ref(), swarm::attribute)?,
+        minority: parsed(shape.minority.as_ref(), swarm::attribute)?,
+        #[cfg(feature = "mutants")]
+        mutant: shape.mutant.clone(),
+        #[cfg(not(feature = "mutants"))]
+        mutant: None,
     };
-    let tasks: Vec<Task> = match shape.profile.as_str() {
-        "all" => Task::all(shape.members),
-        "blocks" => Task::blocks(shape.members),
-        names => {
-            let profiles = Profile::listed(names).map_err(Failure::usage)?;
-            profiles.into_iter().map(task).collect()
-        }
-    };
-    #[cfg(feature = "mutants")]
-    let tasks = tasks.into_iter().map(|t| Task { mutant: shape.mutant.clone(), ..t }).collect();
-    Ok(tasks)
+    generator.validate().map_err(Failure::usage)?;
+    Ok(generator)
 }
 
 fn run_seeds(
     first: u64,
     n: u64,
-    tasks: &[Task],
+    tasks: &Generator,
     threads: usize,
     coverage: bool,
     floors: Option<&Path>,
@@ -109,7 +118,7 @@ fn run_seeds(
     let began = Instant::now();
     let done = AtomicU64::new(0);
     let summary = swarm::run(first..first + n, tasks, threads, &|outcome| {
-        report(outcome, swarm::task_of(outcome.seed, tasks), json);
+        report(outcome, &tasks.task(outcome.seed).replay_command(outcome.seed), json);
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(TELL_EVERY) && done < n {
             let seconds = began.elapsed().as_secs_f64();
@@ -146,11 +155,10 @@ fn run_seeds(
 }
 
 /// A failing seed: what it violates, and the command that repeats it.
-fn report(outcome: &Outcome, task: &Task, json: bool) {
+fn report(outcome: &Outcome, replay: &str, json: bool) {
     if outcome.violations.is_empty() {
         return;
     }
-    let replay = task.replay_command(outcome.seed);
     let violations: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
     if json {
         let o = json!({"seed": outcome.seed, "violations": violations, "replay": replay});
@@ -160,35 +168,11 @@ fn report(outcome: &Outcome, task: &Task, json: bool) {
             output::line(&format!("seed {}: {v}", outcome.seed));
         }
         output::line(&format!("  {replay}"));
-        output::line(&format!("  {}", replay.replace("sim replay", "sim shrink")));
-    }
-}
-
-fn replay(
-    seed: u64,
-    task: &Task,
-    part: &Selection,
-    hash_only: bool,
-    json: bool,
-) -> Result<u8, Failure> {
-    let (outcome, lines) = match *part == Selection::default() {
-        true => swarm::replay(seed, task),
-        false => swarm::replay_selected(seed, task, part),
-    };
-    let hash = format!("{:016x}", outcome.transcript_hash);
-    if json {
-        let lines = if hash_only { Vec::new() } else { lines };
-        output::object("transcript", json!({"seed": seed, "hash": hash, "lines": lines}));
-    } else if hash_only {
-        output::line(&hash);
-    } else {
-        for l in lines {
-            output::line(&l);
+        if let Some(options) = replay.strip_prefix(&format!("rgroups sim replay {} ", outcome.seed))
+        {
+            output::line(&format!("  rgroups sim shrink {} {options}", outcome.seed));
         }
-        output::line(&format!("transcript hash {hash}"));
     }
-    report(&outcome, task, json);
-    Ok(if outcome.violations.is_empty() { 0 } else { 6 })
 }
 
 /// Who is gone in the cases that are explored, with their names.

@@ -2,11 +2,75 @@
 
 use crate::history::MessageId;
 use bytes::{BufMut, Bytes, BytesMut};
+use rgroups_core::wire::{Body, Message, Object, Value};
 
 /// The smallest payload: a mark and the message's number.
 pub const SMALLEST: usize = 8;
 
 const MARK: u32 = 0x7267_7031;
+
+/// The type of a message body.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A byte array.
+    #[default]
+    Bytes,
+    /// An object that holds a byte array.
+    Object,
+    /// Several byte arrays in one message.
+    Composite,
+    /// No payload; the size is ignored.
+    Empty,
+}
+
+impl Kind {
+    /// All kinds.
+    pub const ALL: [Kind; 4] = [Kind::Bytes, Kind::Object, Kind::Composite, Kind::Empty];
+
+    /// Its name in saved scenarios.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Bytes => "bytes",
+            Kind::Object => "object",
+            Kind::Composite => "composite",
+            Kind::Empty => "empty",
+        }
+    }
+
+    /// A body of this kind around `content`.
+    #[must_use]
+    pub fn wrap(self, mut content: Bytes) -> Body {
+        match self {
+            Kind::Bytes => Body::bytes(content),
+            Kind::Object => Body::object(Object::Primitive(Value::Bytes(content))),
+            Kind::Composite => {
+                // The first part keeps the identification in one piece, for `found_in`.
+                let first = content.split_to((content.len() / 2).max(SMALLEST).min(content.len()));
+                Body::Composite([first, content].map(|b| Message::multicast(Body::bytes(b))).into())
+            }
+            Kind::Empty => Body::Empty,
+        }
+    }
+
+    /// The inverse of [`Kind::wrap`].
+    #[must_use]
+    pub fn unwrap(body: &Body) -> Option<(Kind, Bytes)> {
+        match body {
+            Body::Empty => Some((Kind::Empty, Bytes::new())),
+            Body::Object(Some(object)) => match &**object {
+                Object::Primitive(Value::Bytes(b)) => Some((Kind::Object, b.clone())),
+                _ => None,
+            },
+            Body::Composite(parts) => {
+                let parts: Option<Vec<&[u8]>> =
+                    parts.iter().map(|m| m.body.as_bytes().map(|b| &b[..])).collect();
+                Some((Kind::Composite, parts?.concat().into()))
+            }
+            _ => Some((Kind::Bytes, body.as_bytes()?.clone())),
+        }
+    }
+}
 
 /// The payload of a message, at least [`SMALLEST`] bytes.
 #[must_use]

@@ -36,10 +36,14 @@ pub(crate) enum SimAction {
         #[arg(long, value_name = "FILE")]
         floors: Option<PathBuf>,
     },
-    /// Run one seed and print its transcript.
+    /// Run one seed or saved scenario and print its transcript.
     Replay {
-        /// The seed.
-        seed: u64,
+        /// The seed, or a scenario file written by --save.
+        #[arg(value_name = "SEED|FILE")]
+        source: String,
+        /// Also write the run to this file, as a scenario that does not depend on the generator.
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
         #[command(flatten)]
         shape: SimShape,
         /// Print only the hash of the transcript.
@@ -114,49 +118,65 @@ pub(crate) enum SimAction {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimShape {
     /// The fault profile: lan, lossy, burst, slow, frozen, churn, partition, star, oneway, coldstart,
-    /// apart, strangers or mixed;
-    /// `all` stands for all of them and their variants, `blocks` for locks, counters, a map, total order
-    /// and calls under churn, partition, slow and mixed. For `run` also several, separated by
-    /// commas, of which each seed takes the next; `sends` stands for lossy, burst, slow, frozen, churn
-    /// and star with `--sends`.
+    /// apart, strangers or mixed. Seeds take several, separated by commas, in turn; `sends` stands for
+    /// lossy, burst, slow, frozen, churn and star with `--sends`. `all` draws the profile and every
+    /// option that is not given, independently for each seed; `--order=false` pins a feature off.
     #[arg(long, default_value = "lossy")]
     pub(crate) profile: String,
     /// Applications wait for many of their messages, at all levels, and credit is set in unusual ways.
-    #[arg(long)]
-    pub(crate) sends: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) sends: Option<bool>,
     /// Members agree which views are primary (docs/partitions.md).
-    #[arg(long)]
-    pub(crate) primary: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) primary: Option<bool>,
     /// Views are installed by all members together (docs/view-synchrony.md).
-    #[arg(long)]
-    pub(crate) vsync: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) vsync: Option<bool>,
     /// Multicasts are in total order (docs/total-order.md).
-    #[arg(long)]
-    pub(crate) order: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) order: Option<bool>,
     /// Applications call methods of each other (docs/rpc.md).
-    #[arg(long)]
-    pub(crate) calls: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) calls: Option<bool>,
     /// Members have COUNTER and PRIMARY, and use counters.
-    #[arg(long)]
-    pub(crate) counters: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) counters: Option<bool>,
     /// Nodes begin with the state of another one, and members ask for states (docs/state-transfer.md).
-    #[arg(long)]
-    pub(crate) states: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) states: Option<bool>,
     /// Members have LOCK and PRIMARY, and use locks (docs/locks.md).
-    #[arg(long)]
-    pub(crate) locks: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) locks: Option<bool>,
     /// Members have SEQUENCER and PRIMARY, and share a map (docs/map.md).
-    #[arg(long)]
-    pub(crate) maps: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) maps: Option<bool>,
     /// Applications send bursts of multicasts around every fault; those pass the layers in rows
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) rows: Option<bool>,
+    /// Messages carry random combinations of all message flags.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) flags: Option<bool>,
+    /// Payloads are bytes, objects, composites or empty, from zero bytes to many fragments.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) payloads: Option<bool>,
+    /// Total order is uniform; default: in half of the seeds that have total order.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) uniform: Option<bool>,
+    /// The policy of PRIMARY: `keep_majority`, `static_quorum` or `keep_oldest`.
     #[arg(long)]
-    pub(crate) rows: bool,
-    /// Members at the start.
-    #[arg(long, default_value_t = 5)]
-    pub(crate) members: usize,
+    pub(crate) policy: Option<String>,
+    /// What a member outside the primary view does: report, refuse or leave.
+    #[arg(long)]
+    pub(crate) minority: Option<String>,
+    /// The transport: udp, tcp or inproc; default: drawn for each seed.
+    #[arg(long)]
+    pub(crate) transport: Option<String>,
+    /// Number of members; default: 5, or 2 to 9 with `--profile all`.
+    #[arg(long)]
+    pub(crate) members: Option<usize>,
     /// The stack: `default`, or `new` (NAKACK4 and UNICAST4).
-    #[arg(long, default_value = "default")]
-    pub(crate) stack: String,
+    #[arg(long)]
+    pub(crate) stack: Option<String>,
     /// Switch a deliberately wrong protocol on.
     #[cfg(feature = "mutants")]
     #[arg(long, value_name = "NAME")]

@@ -17,6 +17,7 @@ mod faults;
 mod maps;
 mod member;
 mod objects;
+mod payloads;
 mod sampling;
 mod state;
 mod strangers;
@@ -29,7 +30,7 @@ use crate::coverage::Coverage;
 use crate::filter::Rule;
 use crate::history::{Fact, Given, History, MessageId, SentMessage, What};
 use crate::network::{Host, Link, Network};
-use crate::payload;
+use crate::payload::Kind;
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
@@ -38,10 +39,11 @@ use copies::UnreliableCopies;
 pub use member::Appetite;
 use member::{Member, Process};
 pub use objects::use_number;
+use payloads::Payloads;
 use rgroups_core::node::{Node, RawEvent};
-use rgroups_core::plan::StackPlan;
-use rgroups_core::wire::{self, Body, Flags, Hints};
-use rgroups_core::{Command, Duration, OpId, Rng, Time, View, ViewId, app};
+use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::wire::{self, Flags, Hints};
+use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, View, ViewId, app};
 pub use state::{Provision, StateEnded};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -107,6 +109,10 @@ pub struct Outgoing {
     pub to: Option<String>,
     /// Payload bytes.
     pub size: usize,
+    /// The type of the body.
+    pub kind: Kind,
+    /// Flags in addition to those that `oob` and `unreliable` set.
+    pub flags: Flags,
     /// Out of band.
     pub oob: bool,
     /// Neither numbered nor sent again, and not subject to flow control: a lost one would take its
@@ -131,6 +137,8 @@ impl Outgoing {
         Self {
             to: to.map(str::to_owned),
             size,
+            kind: Kind::Bytes,
+            flags: Flags::empty(),
             oob: false,
             unreliable: false,
             loopback: true,
@@ -182,6 +190,7 @@ pub struct Cluster {
     streams: Streams,
     history: History,
     transcript: Transcript,
+    payloads: Payloads,
     unreliable: UnreliableCopies,
     traffic: Option<Traffic>,
     coverage: Coverage,
@@ -222,6 +231,7 @@ impl Cluster {
             streams: Streams::new(settings.kernel),
             history: History::default(),
             transcript: Transcript::new(settings.keep_lines),
+            payloads: Payloads::default(),
             unreliable: UnreliableCopies::default(),
             traffic: None,
             coverage: Coverage::default(),
@@ -359,11 +369,14 @@ impl Cluster {
         }
         let subset = sync.as_ref().and_then(|s| s.to.clone());
         let id = MessageId(self.history.messages.len() as u32);
-        let bytes = payload::make(id, m.size);
+        let multicast = to.is_none() && subset.is_none();
+        let body = self.payloads.make(id, self.history.id(sender), multicast, m.kind, m.size);
         let mut message = match to {
-            Some(to) => wire::Message::unicast(to, Body::bytes(bytes)),
-            None => wire::Message::multicast(Body::bytes(bytes)),
+            Some(to) => wire::Message::unicast(to, body),
+            None => wire::Message::multicast(body),
         };
+        message.flags = m.flags;
+        message.flags.set(Flags::SERIALIZED, m.kind == Kind::Object);
         if m.oob {
             message.flags |= Flags::OOB;
         }
@@ -374,14 +387,31 @@ impl Cluster {
         if !m.loopback {
             message.hints |= Hints::DONT_LOOPBACK;
         }
+        let plan = &self.settings.plan;
+        let bypasses_order =
+            multicast && message.has(Flags::NO_TOTAL_ORDER) && plan.find("SEQUENCER").is_some();
+        // The flag alone makes a send synchronous, with the settings of RSVP.
+        let flagged = match plan.find("RSVP") {
+            Some(ProtocolConfig::Rsvp(rsvp))
+                if message.has(Flags::RSVP) && !message.has(Flags::RSVP_NB) =>
+            {
+                let level = match rsvp.ack_on_delivery {
+                    true => SyncLevel::OnDeliver,
+                    false => SyncLevel::OnContiguous,
+                };
+                Some((level, Some(rsvp.timeout)))
+            }
+            _ => None,
+        };
         self.history.messages.push(SentMessage {
             sender,
             to: to.map(|to| vec![to]).or(subset),
-            ordered: !m.oob && !m.unreliable,
+            ordered: !m.oob && !m.unreliable && !bypasses_order,
             reliable: !m.unreliable,
             loopback: m.loopback,
-            size: m.size,
-            sync: sync.as_ref().map(|s| (s.level, s.timeout)),
+            size: message.length(),
+            flags: message.flags,
+            sync: sync.as_ref().map(|s| (s.level, s.timeout)).or(flagged),
         });
         self.record(Some(sender), What::Sent(id));
         let now = self.now;

@@ -10,7 +10,6 @@ use crate::connections::{Exit, Life};
 use crate::history::{MessageId, What};
 use crate::network::Host;
 use crate::panics;
-use crate::payload;
 use bytes::Bytes;
 use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
 use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, SendResult, Time, Trace};
@@ -235,30 +234,22 @@ impl Cluster {
     fn deliver(&mut self, life: Life, delivery: Delivery) {
         let Delivery { from, multicast, messages } = delivery;
         for m in messages {
-            let bytes = m.body.as_bytes().cloned().unwrap_or_default();
-            let named = payload::read(&bytes);
+            let bytes = m.length() as u64;
+            let named = self.payloads.identify(from, multicast, &m.body);
             let what = match named {
-                Some(id) if (id.0 as usize) < self.history.messages.len() => {
-                    if self.history.message(id).size.max(payload::SMALLEST) == bytes.len() {
-                        What::Delivered { message: id, from, multicast }
-                    } else {
-                        What::Garbled { from, why: "the length is wrong" }
-                    }
-                }
-                Some(_) => What::Garbled { from, why: "a message that nobody sent" },
-                None => What::Garbled { from, why: "the content is wrong" },
+                Ok(message) => What::Delivered { message, from, multicast },
+                Err(why) => What::Garbled { from, why },
             };
-            let sound = matches!(what, What::Delivered { .. });
             self.record(Some(life), what);
             let single = Delivery { from, multicast, messages: vec![m] };
             let unread = Unread {
-                bytes: bytes.len() as u64,
-                message: named.filter(|_| sound),
+                bytes,
+                message: named.ok(),
                 receipt: single.consumed(),
                 ..Unread::nothing(from)
             };
             if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
-                if let (true, Some(id)) = (multicast, payload::read(&bytes)) {
+                if let (true, Ok(id)) = (multicast, named) {
                     p.contents.push(id);
                 }
                 p.unread.push_back(unread);

@@ -141,6 +141,7 @@ impl Scene {
             ordered: !oob,
             reliable: true,
             loopback: true,
+            flags: rgroups_core::wire::Flags::empty(),
             size: payload::SMALLEST,
             sync: None,
         });

@@ -292,6 +292,7 @@ pub(crate) mod made {
             ordered: true,
             reliable: true,
             loopback: true,
+            flags: rgroups_core::wire::Flags::empty(),
             size: 100,
             sync: None,
         });

@@ -20,6 +20,8 @@ mod expect;
 mod parse;
 mod report;
 
+pub(crate) use parse::Words;
+
 use crate::cluster::{Appetite, Cluster, Outgoing, Settings, transport_addresses};
 use crate::filter::{Action, Pattern, Rule};
 use crate::network::Link;

@@ -80,41 +80,41 @@ pub(super) struct SendLine {
 }
 
 /// The words of a line, taken from the front.
-pub(super) struct Words<'a> {
+pub(crate) struct Words<'a> {
     words: std::iter::Peekable<std::str::SplitWhitespace<'a>>,
 }
 
 impl<'a> Words<'a> {
-    pub(super) fn of(text: &'a str) -> Self {
+    pub(crate) fn of(text: &'a str) -> Self {
         Self { words: text.split_whitespace().peekable() }
     }
 
-    pub(super) fn next(&mut self, what: &str) -> Result<&'a str, String> {
+    pub(crate) fn next(&mut self, what: &str) -> Result<&'a str, String> {
         self.words.next().ok_or_else(|| format!("{what} is missing"))
     }
 
-    pub(super) fn next_if(&mut self, word: &str) -> bool {
+    pub(crate) fn next_if(&mut self, word: &str) -> bool {
         self.words.next_if_eq(&word).is_some()
     }
 
-    pub(super) fn rest(&mut self) -> Vec<String> {
+    pub(crate) fn rest(&mut self) -> Vec<String> {
         self.words.by_ref().map(str::to_owned).collect()
     }
 
-    pub(super) fn peek(&mut self) -> Option<&'a str> {
+    pub(crate) fn peek(&mut self) -> Option<&'a str> {
         self.words.peek().copied()
     }
 
-    pub(super) fn duration(&mut self) -> Result<Duration, String> {
+    pub(crate) fn duration(&mut self) -> Result<Duration, String> {
         duration(self.next("a time")?)
     }
 
-    pub(super) fn number<T: std::str::FromStr>(&mut self, what: &str) -> Result<T, String> {
+    pub(crate) fn number<T: std::str::FromStr>(&mut self, what: &str) -> Result<T, String> {
         let word = self.next(what)?;
         word.parse().map_err(|_| format!("{what}: {word:?} is no such number"))
     }
 
-    pub(super) fn end(&mut self) -> Result<(), String> {
+    pub(crate) fn end(&mut self) -> Result<(), String> {
         match self.words.next() {
             None => Ok(()),
             Some(w) => Err(format!("{w:?} is too much")),

@@ -2,6 +2,7 @@
 
 mod bursts;
 mod shared;
+mod variety;
 
 use super::plan::Tuning;
 use super::{Profile, Task, node_name};
@@ -113,13 +114,14 @@ impl Configuration {
     pub fn draw(seed: u64, task: &Task) -> Self {
         // The run itself starts from the same seed; what is drawn here must not repeat in it.
         let mut rng = Rng::new(seed ^ 0x5eed_0000_0000_0001);
-        let tuning = Tuning::draw(&mut rng, task.stack);
+        let mut tuning = Tuning::draw(&mut rng, task.stack);
+        tuning.transport = task.transport.unwrap_or(tuning.transport);
         let names: Vec<String> = (0..task.members).map(node_name).collect();
         let mut draw = Draw { rng, names, schedule: Vec::new() };
         let link = draw.link(task.profile);
         let drift = draw.drift(task.profile);
         draw.starts(task.profile);
-        let largest = draw.messages(Workload {
+        let mut largest = draw.messages(Workload {
             messages: 120,
             from: Duration::from_secs(2),
             until: FAULTS_UNTIL,
@@ -130,7 +132,6 @@ impl Configuration {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0002);
             draw.unreliable_messages();
         }
-        let mut tuning = tuning;
         if task.sends {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0003);
             draw.synchronous_sends();
@@ -161,12 +162,21 @@ impl Configuration {
         }
         draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0008);
         tuning.uniform = task.is_ordered() && draw.rng.chance(0.5);
+        tuning.uniform = task.is_ordered() && task.uniform.unwrap_or(tuning.uniform);
         if task.maps {
             draw.changing();
         }
         if task.rows {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0009);
             draw.bursts();
+        }
+        if task.flags {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_000a);
+            draw.flags();
+        }
+        if task.payloads {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_000b);
+            largest = largest.max(draw.payloads(tuning.frag_size));
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);

@@ -4,21 +4,27 @@
 
 mod action;
 mod draw;
+mod feature;
+mod generator;
 mod plan;
 mod pool;
 mod run;
+mod saved;
 mod shrink;
 
 pub use draw::{Action, Configuration, Workload};
+pub use feature::Feature;
+pub use generator::{Generator, Tasks};
 pub use plan::{Stack, Transport};
-pub use pool::{Summary, run, task_of};
+pub use pool::{Summary, run};
 pub(crate) use run::is_one_group;
-pub use run::{
-    Outcome, Stats, packing_changes_nothing, replay, replay_selected, run_configuration, run_seed,
-};
+pub use run::{Outcome, Stats, packing_changes_nothing, replay, run_configuration, run_seed};
+pub use saved::attribute;
 
 pub use shrink::{Selection, Shrunk, shrink};
 
+use rgroups_core::attributes::AttrValue;
+use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
 use std::fmt;
 use std::str::FromStr;
 
@@ -138,15 +144,23 @@ pub struct Task {
     pub members: usize,
     /// The stack they run.
     pub stack: Stack,
+    /// The transport; `None`: drawn from the seed.
+    pub transport: Option<Transport>,
     /// Applications wait for many of their messages to be acknowledged, at all levels, and flow
     /// control is set in unusual ways.
     pub sends: bool,
-    /// The stack has PRIMARY, with `keep_majority`.
+    /// The stack has PRIMARY.
     pub primary: bool,
+    /// `PRIMARY.policy`, if the stack has PRIMARY.
+    pub policy: PrimaryPolicy,
+    /// `PRIMARY.minority`, if the stack has PRIMARY. Maps always use `refuse`.
+    pub minority: Minority,
     /// The members have `GMS.view_synchrony`.
     pub vsync: bool,
     /// The stack has SEQUENCER.
     pub order: bool,
+    /// `SEQUENCER.uniform`, if the stack has SEQUENCER; `None`: drawn from the seed.
+    pub uniform: Option<bool>,
     /// Applications call methods of each other.
     pub calls: bool,
     /// The stack has COUNTER and PRIMARY, and applications use counters.
@@ -159,6 +173,10 @@ pub struct Task {
     pub maps: bool,
     /// Applications send bursts of multicasts around every fault, and those pass the layers in rows.
     pub rows: bool,
+    /// Messages carry random combinations of all message flags.
+    pub flags: bool,
+    /// Payloads are of all kinds, and of sizes from zero to many fragments.
+    pub payloads: bool,
     /// A deliberately wrong protocol, by name (feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -181,60 +199,19 @@ impl Task {
             locks: false,
             maps: false,
             rows: false,
+            flags: false,
+            payloads: false,
+            transport: None,
+            uniform: None,
+            policy: PrimaryPolicy::default(),
+            minority: Minority::default(),
             mutant: None,
         }
     }
 
-    /// All that a swarm has: every profile as it is, and those in which it matters most with
-    /// synchronous sends, with PRIMARY, with view synchrony, with total order, with calls of methods,
-    /// with counters, with states, with locks, with a map, with rows, and with windows in place of credits.
-    #[must_use]
-    pub fn all(members: usize) -> Vec<Task> {
-        let of = |profile| Task::new(profile, members);
-        let sends = [Profile::Lossy, Profile::Burst, Profile::Slow, Profile::Churn, Profile::Star];
-        let changes = [Profile::Churn, Profile::Partition, Profile::OneWay, Profile::Mixed];
-        let calls = [Profile::Churn, Profile::Partition, Profile::Slow, Profile::Frozen];
-        let states = [Profile::Churn, Profile::Partition, Profile::Slow, Profile::Mixed];
-        let windows = [Profile::Lossy, Profile::Slow, Profile::Mixed];
-        let plain = Profile::ALL.into_iter().map(of);
-        plain
-            .chain(sends.map(|p| Task { sends: true, ..of(p) }))
-            .chain(changes.map(|p| Task { primary: true, ..of(p) }))
-            .chain(changes.map(|p| Task { vsync: true, ..of(p) }))
-            .chain(changes.map(|p| Task { order: true, ..of(p) }))
-            .chain(calls.map(|p| Task { calls: true, ..of(p) }))
-            .chain(changes.map(|p| Task { counters: true, ..of(p) }))
-            .chain(states.map(|p| Task { states: true, ..of(p) }))
-            .chain(changes.map(|p| Task { locks: true, ..of(p) }))
-            .chain(changes.map(|p| Task { maps: true, ..of(p) }))
-            .chain(windows.map(|p| Task { stack: Stack::Windows, ..of(p) }))
-            .chain(states.map(|p| Task { rows: true, ..of(p) }))
-            .chain(states.map(|p| Task { rows: true, order: true, ..of(p) }))
-            .chain([
-                Task { rows: true, states: true, ..of(Profile::Mixed) },
-                Task { rows: true, stack: Stack::Windows, ..of(Profile::Mixed) },
-            ])
-            .collect()
-    }
-
-    /// What is built on groups: locks, counters, a map, total order and calls, each while nodes die, come
-    /// and go, are slow, and are split and merged.
-    #[must_use]
-    pub fn blocks(members: usize) -> Vec<Task> {
-        let each = |profile| {
-            let of = || Task::new(profile, members);
-            [
-                Task { locks: true, ..of() },
-                Task { counters: true, ..of() },
-                Task { maps: true, ..of() },
-                Task { order: true, ..of() },
-                Task { calls: true, ..of() },
-            ]
-        };
-        [Profile::Churn, Profile::Partition, Profile::Slow, Profile::Mixed]
-            .into_iter()
-            .flat_map(each)
-            .collect()
+    /// Whether the stack has PRIMARY.
+    fn has_primary(&self) -> bool {
+        self.primary || self.counters || self.locks || self.maps
     }
 
     /// Whether the stack has SEQUENCER.
@@ -245,25 +222,23 @@ impl Task {
     /// The command that repeats one seed of it.
     #[must_use]
     pub fn replay_command(&self, seed: u64) -> String {
-        let mutant = self.mutant.as_ref().map_or_else(String::new, |m| format!(" --mutant {m}"));
-        let stack = match self.stack {
-            Stack::Credits => "",
-            Stack::Windows => " --stack new",
-        };
-        let sends = if self.sends { " --sends" } else { "" };
-        let primary = if self.primary { " --primary" } else { "" };
-        let vsync = if self.vsync { " --vsync" } else { "" };
-        let order = if self.order { " --order" } else { "" };
-        let states = if self.states { " --states" } else { "" };
-        let calls = if self.calls { " --calls" } else { "" };
-        let counters = if self.counters { " --counters" } else { "" };
-        let locks = if self.locks { " --locks" } else { "" };
-        let maps = if self.maps { " --maps" } else { "" };
-        let rows = if self.rows { " --rows" } else { "" };
         let (profile, members) = (self.profile, self.members);
-        format!(
-            "rgroups sim replay {seed} --profile {profile} --members {members}{stack}{sends}{primary}{vsync}{order}{calls}{counters}{states}{locks}{maps}{rows}{mutant}"
-        )
+        let mut words =
+            vec![format!("rgroups sim replay {seed} --profile {profile} --members {members}")];
+        if self.stack != Stack::default() {
+            words.push(format!("--stack {}", self.stack.name()));
+        }
+        words.extend(self.transport.map(|t| format!("--transport {}", t.name())));
+        words.extend(self.features().into_iter().map(|f| format!("--{}", f.name())));
+        words.extend(self.uniform.map(|uniform| format!("--uniform={uniform}")));
+        if self.policy != PrimaryPolicy::default() {
+            words.push(format!("--policy {}", self.policy.show()));
+        }
+        if self.minority != Minority::default() && !self.maps {
+            words.push(format!("--minority {}", self.minority.show()));
+        }
+        words.extend(self.mutant.iter().map(|m| format!("--mutant {m}")));
+        words.join(" ")
     }
 }
 

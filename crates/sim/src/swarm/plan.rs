@@ -1,10 +1,15 @@
 //! The stacks that swarms run: those of the presets with small buffers and short waits, so that a run of
 //! a minute sees everything a day of the real thing would.
 
+use super::Configuration;
 use crate::cluster::transport_addresses;
 use crate::oracle::Windows;
-use rgroups_core::attributes::ByteSize;
+use rgroups_core::attributes::{AttrValue, ByteSize};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::counter::CounterConfig;
+use rgroups_core::protocols::lock::LockConfig;
+use rgroups_core::protocols::primary::{Minority, PrimaryConfig};
+use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
@@ -18,6 +23,27 @@ pub enum Transport {
     Tcp,
     /// A hub in one process.
     InProcess,
+}
+
+impl Transport {
+    /// Its name on the command line and in saved scenarios.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Transport::Udp => "udp",
+            Transport::Tcp => "tcp",
+            Transport::InProcess => "inproc",
+        }
+    }
+}
+
+impl FromStr for Transport {
+    type Err = String;
+    fn from_str(s: &str) -> Result<Self, String> {
+        let all = [Transport::Udp, Transport::Tcp, Transport::InProcess];
+        let found = all.into_iter().find(|t| t.name() == s);
+        found.ok_or_else(|| format!("unknown transport {s:?}; expected udp, tcp or inproc"))
+    }
 }
 
 /// Which of the ready stacks.
@@ -87,6 +113,22 @@ pub(super) const VERIFICATION: Duration = Duration::from_secs(1);
 /// STABLE's average interval in swarms.
 pub(super) const STABLE_INTERVAL: Duration = Duration::from_secs(5);
 
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            transport: Transport::Udp,
+            max_credits: 50_000,
+            min_threshold: None,
+            stable_max_bytes: 50_000,
+            frag_size: 8_000,
+            windows: None,
+            max_size: MAX_SIZE,
+            state_window: None,
+            uniform: false,
+        }
+    }
+}
+
 impl Tuning {
     /// Draws one.
     #[must_use]
@@ -105,19 +147,8 @@ impl Tuning {
                 bytes: max_credits,
             }),
         };
-        let (stable_max_bytes, max_size) = (max_credits, MAX_SIZE);
-        let min_threshold = None;
-        Self {
-            transport,
-            max_credits,
-            min_threshold,
-            stable_max_bytes,
-            frag_size,
-            windows,
-            max_size,
-            state_window: None,
-            uniform: false,
-        }
+        let stable_max_bytes = max_credits;
+        Self { transport, max_credits, stable_max_bytes, frag_size, windows, ..Self::default() }
     }
 
     /// The same with any credit, any part of it left when more is granted, and rounds of stability
@@ -195,6 +226,49 @@ impl Tuning {
             );
         }
         base
+    }
+}
+
+impl Configuration {
+    /// The stack that every member runs.
+    #[must_use]
+    pub fn plan(&self) -> StackPlan {
+        let task = &self.task;
+        let mut plan = self.tuning.plan(task.members);
+        if task.has_primary() {
+            let minority = if task.maps { Minority::Refuse } else { task.minority };
+            plan = plan
+                .insert_above("GMS", PrimaryConfig::default())
+                .with("PRIMARY", "quorum", &(task.members / 2 + 1).to_string())
+                .with("PRIMARY", "policy", &task.policy.show())
+                .with("PRIMARY", "minority", &minority.show());
+        }
+        if task.is_ordered() {
+            let uniform = self.tuning.uniform;
+            plan = plan
+                .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() });
+        }
+        if task.counters {
+            plan.protocols.push(CounterConfig::default().into());
+        }
+        if task.locks {
+            plan.protocols.push(LockConfig::default().into());
+        }
+        if task.vsync {
+            plan = plan.with("GMS", "view_synchrony", "true");
+        }
+        plan
+    }
+
+    /// Checks the stack as a channel would.
+    ///
+    /// # Errors
+    /// The reasons why it cannot be built.
+    pub fn validate(&self) -> Result<(), String> {
+        let problems = self.plan().validate();
+        let errors: Vec<String> =
+            problems.iter().filter(|p| !p.is_warning()).map(ToString::to_string).collect();
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Many seeds on several threads. Each seed's simulation is single-threaded and knows nothing of
 //! the others.
 
-use super::{Outcome, Stats, Task, run_seed};
+use super::{Outcome, Stats, Tasks, run_seed};
 use crate::coverage::Coverage;
 use crate::oracle::tally::Tally;
 use std::ops::Range;
@@ -23,21 +23,12 @@ pub struct Summary {
     pub tally: Tally,
 }
 
-/// Which of several tasks a seed runs.
-///
-/// # Panics
-/// If there is none.
-#[must_use]
-pub fn task_of(seed: u64, tasks: &[Task]) -> &Task {
-    &tasks[usize::try_from(seed % tasks.len() as u64).unwrap_or_default()]
-}
-
-/// Runs `seeds` on `threads` threads, the tasks by turns. `progress` is told of every outcome, in no particular order,
+/// Runs `seeds` on `threads` threads. `progress` is told of every outcome, in no particular order,
 /// from whatever thread it came; if it answers `false`, no further seed is begun.
 #[must_use]
 pub fn run(
     seeds: Range<u64>,
-    tasks: &[Task],
+    tasks: &dyn Tasks,
     threads: usize,
     progress: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> Summary {
@@ -51,7 +42,7 @@ pub fn run(
                     if seed >= seeds.end {
                         return;
                     }
-                    let outcome = run_seed(seed, task_of(seed, tasks));
+                    let outcome = run_seed(seed, &tasks.task(seed));
                     if !progress(&outcome) {
                         next.store(seeds.end, Ordering::Relaxed);
                     }

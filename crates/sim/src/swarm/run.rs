@@ -2,7 +2,6 @@
 
 use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
-use super::shrink::Selection;
 use super::{Profile, Task};
 use crate::cluster::{Cluster, Errand, Outcall, Outgoing, Settings};
 use crate::coverage::Coverage;
@@ -12,18 +11,14 @@ use crate::oracle::bounds::Bounds;
 use crate::oracle::tally::{self, Tally};
 use crate::oracle::{self, Conditions, Violation, twins};
 use rgroups_core::map::Change;
-use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::protocols::counter::{CounterAction, CounterConfig};
-use rgroups_core::protocols::lock::LockConfig;
-use rgroups_core::protocols::primary::PrimaryConfig;
-use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::protocols::counter::CounterAction;
 use rgroups_core::rpc::Wait;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
 /// What a seed came to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
@@ -66,21 +61,13 @@ pub fn replay(seed: u64, task: &Task) -> (Outcome, Vec<String>) {
     run_and_compare(seed, task, true)
 }
 
-/// Runs the selected part of a seed and returns its transcript too.
-#[must_use]
-pub fn replay_selected(seed: u64, task: &Task, part: &Selection) -> (Outcome, Vec<String>) {
-    crate::panics::silence();
-    run_configuration(&Configuration::draw(seed, task).selected(part), true)
-}
-
 /// Some seeds are run again, to be compared with themselves (O1), and those of a quiet network also
 /// with messages packed differently (C17).
 fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<String>) {
     const AGAIN: u64 = 20;
-    crate::panics::silence();
     let c = Configuration::draw(seed, task);
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
-    if seed.is_multiple_of(AGAIN) {
+    if seed.is_multiple_of(AGAIN) && outcome.violations.is_empty() {
         let again = run_configuration(&c, false).0.transcript_hash;
         outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
         // A state is cut where it is asked for, which is another moment in another packing.
@@ -104,6 +91,11 @@ pub fn packing_changes_nothing(c: &Configuration) -> Vec<Violation> {
 /// Runs a configuration. The transcript's lines are kept only if asked for.
 #[must_use]
 pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<String>) {
+    if let Err(why) = c.validate() {
+        let violations = vec![Violation::new("PLAN", why)];
+        return (Outcome { seed: c.seed, violations, ..Outcome::default() }, Vec::new());
+    }
+    crate::panics::silence();
     let cluster = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c));
@@ -200,41 +192,13 @@ struct Run {
 
 impl Run {
     fn new(c: &Configuration, keep_lines: bool) -> Self {
-        let mut plan = c.tuning.plan(c.task.members);
-        if c.task.primary || c.task.counters || c.task.locks || c.task.maps {
-            let quorum = (c.task.members / 2 + 1).to_string();
-            plan = plan
-                .insert_above("GMS", PrimaryConfig::default())
-                .with("PRIMARY", "quorum", &quorum);
-        }
-        if c.task.maps {
-            plan = plan.with("PRIMARY", "minority", "refuse");
-        }
-        if c.task.is_ordered() {
-            let uniform = c.tuning.uniform;
-            plan = plan
-                .insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() });
-        }
-        if c.task.counters
-            && let Some(top) = plan.protocols.last().map(ProtocolConfig::name)
-        {
-            plan = plan.insert_above(top, CounterConfig::default());
-        }
-        if c.task.locks
-            && let Some(top) = plan.protocols.last().map(ProtocolConfig::name)
-        {
-            plan = plan.insert_above(top, LockConfig::default());
-        }
-        if c.task.vsync {
-            plan = plan.with("GMS", "view_synchrony", "true");
-        }
         let settings = Settings {
             link: c.link,
             map: c.task.maps,
             rows: c.task.rows,
             keep_lines,
             coverage: true,
-            ..Settings::new(c.seed, plan)
+            ..Settings::new(c.seed, c.plan())
         };
         #[cfg(feature = "mutants")]
         let settings = Settings {

@@ -3,6 +3,7 @@
 //! what is left is a short script that fails as the seed does, and is replayed by the numbers of its
 //! lines.
 
+use super::action::Seconds;
 use super::draw::{Action, Configuration};
 use super::run::run_configuration;
 use super::{Task, node_name};
@@ -70,8 +71,7 @@ impl Configuration {
     /// Its events as lines of a script, with the moment of each.
     #[must_use]
     pub fn script(&self) -> Vec<String> {
-        let line =
-            |(at, action): &(Duration, Action)| format!("{:>10.6}s  {action}", at.as_secs_f64());
+        let line = |(at, action): &(Duration, Action)| format!("{} {action}", Seconds(*at));
         self.schedule.iter().map(line).collect()
     }
 }
@@ -84,7 +84,6 @@ pub fn shrink(
     within: std::time::Duration,
     told: &mut dyn FnMut(usize),
 ) -> Option<Shrunk> {
-    crate::panics::silence();
     let drawn = Configuration::draw(seed, task);
     let violations = run_configuration(&drawn, false).0.violations;
     let invariant = violations.first()?.invariant;

@@ -4,6 +4,7 @@
 use super::super::Conditions;
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
+use rgroups_core::wire::Flags;
 use rgroups_core::{Pool, SendResult, Time, Uuid, View};
 use std::collections::BTreeMap;
 
@@ -55,7 +56,9 @@ impl<'a> Ledger<'a> {
         for f in &h.facts {
             let (What::Sent(m), Some(life)) = (&f.what, f.life) else { continue };
             let end = over.get(m);
-            if end.is_some_and(|(_, refused)| *refused) {
+            if end.is_some_and(|(_, refused)| *refused)
+                || h.message(*m).flags.contains(Flags::NO_FC)
+            {
                 continue;
             }
             let over = end.map(|(at, _)| *at);
@@ -89,7 +92,7 @@ impl<'a> Ledger<'a> {
 
     /// What a message costs: its fragments cost the floor at least.
     pub(super) fn cost(&self, m: MessageId) -> u64 {
-        let size = self.h.message(m).size.max(crate::payload::SMALLEST) as u64;
+        let size = self.h.message(m).size as u64;
         if size <= self.frag_size {
             return size.max(COST_FLOOR);
         }

@@ -1,0 +1,52 @@
+//! `sim replay`.
+
+use super::{Failure, output, report};
+use rgroups_sim::swarm::{self, Configuration, Generator, Selection, Tasks};
+use serde_json::json;
+use std::path::Path;
+
+/// Runs the seed or scenario file that `source` names.
+pub(super) fn run(
+    source: &str,
+    generator: &Generator,
+    part: &Selection,
+    save: Option<&Path>,
+    hash_only: bool,
+    json: bool,
+) -> Result<u8, Failure> {
+    let seed = source.parse::<u64>().ok();
+    let whole = match seed {
+        Some(seed) => Configuration::draw(seed, &generator.task(seed)),
+        None => std::fs::read_to_string(source)
+            .map_err(|e| Failure::run(format!("cannot read {source}: {e}")))?
+            .parse()
+            .map_err(|e| Failure::usage(format!("{source}: {e}")))?,
+    };
+    let selected = whole.selected(part);
+    if let Some(path) = save {
+        std::fs::write(path, selected.to_string())
+            .map_err(|e| Failure::run(format!("cannot write {}: {e}", path.display())))?;
+    }
+    let (outcome, lines) = match seed {
+        Some(seed) if *part == Selection::default() => swarm::replay(seed, &whole.task),
+        _ => swarm::run_configuration(&selected, true),
+    };
+    let hash = format!("{:016x}", outcome.transcript_hash);
+    if json {
+        let lines = if hash_only { Vec::new() } else { lines };
+        output::object("transcript", json!({"seed": whole.seed, "hash": hash, "lines": lines}));
+    } else if hash_only {
+        output::line(&hash);
+    } else {
+        for l in lines {
+            output::line(&l);
+        }
+        output::line(&format!("transcript hash {hash}"));
+    }
+    let command = match seed {
+        Some(seed) => whole.task.replay_command(seed),
+        None => format!("rgroups sim replay {source}"),
+    };
+    report(&outcome, &command, json);
+    Ok(if outcome.violations.is_empty() { 0 } else { 6 })
+}

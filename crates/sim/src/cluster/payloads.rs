@@ -1,0 +1,82 @@
+//! Creates the bodies that applications send and recognises them on delivery.
+
+use crate::history::MessageId;
+use crate::payload::{self, Kind, SMALLEST};
+use rgroups_core::Uuid;
+use rgroups_core::wire::Body;
+use std::collections::BTreeMap;
+
+/// Sender, whether it is a multicast, kind, size.
+type Shape = (Uuid, bool, Kind, usize);
+
+/// The bodies sent so far.
+#[derive(Debug, Default)]
+pub(super) struct Payloads {
+    sent: BTreeMap<MessageId, (Kind, usize)>,
+    /// Messages that are too short to contain their id are recognised by their shape.
+    short: BTreeMap<Shape, MessageId>,
+}
+
+impl Payloads {
+    /// The body of message `id`. A second short message of the same shape could not be told from
+    /// the first, so it becomes [`SMALLEST`] bytes long.
+    pub(super) fn make(
+        &mut self,
+        id: MessageId,
+        from: Uuid,
+        multicast: bool,
+        kind: Kind,
+        size: usize,
+    ) -> Body {
+        let size = if kind == Kind::Empty { 0 } else { size };
+        if size < SMALLEST && *self.short.entry((from, multicast, kind, size)).or_insert(id) == id {
+            return kind.wrap(vec![0; size].into());
+        }
+        let kind = if kind == Kind::Empty { Kind::Bytes } else { kind };
+        let content = payload::make(id, size);
+        self.sent.insert(id, (kind, content.len()));
+        kind.wrap(content)
+    }
+
+    /// The message that has exactly this body, or what is wrong with it.
+    pub(super) fn identify(
+        &self,
+        from: Uuid,
+        multicast: bool,
+        body: &Body,
+    ) -> Result<MessageId, &'static str> {
+        const UNKNOWN: &str = "a message that nobody sent";
+        let (kind, content) = Kind::unwrap(body).ok_or("the payload type is wrong")?;
+        if content.len() < SMALLEST && content.iter().all(|b| *b == 0) {
+            return self.short.get(&(from, multicast, kind, content.len())).copied().ok_or(UNKNOWN);
+        }
+        let id = payload::read(&content).ok_or("the content is wrong")?;
+        match *self.sent.get(&id).ok_or(UNKNOWN)? {
+            (_, size) if size != content.len() => Err("the length is wrong"),
+            (sent, _) if sent != kind => Err("the payload type is wrong"),
+            _ => Ok(id),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rgroups_core::{Rng, tag};
+
+    #[test]
+    fn bodies_of_every_kind_and_size_are_recognised() {
+        let (mut payloads, from) = (Payloads::default(), tag::make(&mut Rng::new(1), 0));
+        let shapes = Kind::ALL.into_iter().flat_map(|k| [0, 0, 3, 8, 100].map(|size| (k, size)));
+        let sent: Vec<(MessageId, Body)> = (0..)
+            .map(MessageId)
+            .zip(shapes)
+            .map(|(id, (kind, size))| (id, payloads.make(id, from, true, kind, size)))
+            .collect();
+        for (id, body) in &sent {
+            assert_eq!(payloads.identify(from, true, body), Ok(*id));
+        }
+        let retyped = Kind::Object.wrap(payload::make(MessageId(4), 100));
+        assert_eq!(payloads.identify(from, true, &retyped), Err("the payload type is wrong"));
+    }
+}

@@ -1,0 +1,170 @@
+//! Parses events: the inverse of their `Display`.
+
+use super::{Action, LEVELS, seconds};
+use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
+use crate::payload::Kind;
+use crate::script::Words;
+use crate::swarm::draw::{COUNTERS, LOCKS};
+use rgroups_core::Duration;
+use rgroups_core::app::Sync;
+use rgroups_core::map::Change;
+use rgroups_core::protocols::counter::CounterAction;
+use rgroups_core::rpc::Wait;
+use rgroups_core::wire::{Flags, Value};
+
+impl Action {
+    /// Reads one event.
+    pub(in crate::swarm) fn read(w: &mut Words<'_>) -> Result<Action, String> {
+        let verb = w.next("an event")?;
+        match verb {
+            "heal" => return Ok(Action::Heal),
+            "cut" => return Ok(cut(&w.rest())),
+            _ => {}
+        }
+        let n = w.next("the member")?.to_owned();
+        Ok(match verb {
+            "start" => Action::Start(n),
+            "leave" => Action::Leave(n),
+            "crash" => Action::Crash(n),
+            "poweroff" => Action::PowerOff(n),
+            "restart" => Action::Restart(n),
+            "freeze" => Action::Freeze(n),
+            "resume" => Action::Resume(n),
+            "reset" => Action::Reset(n),
+            "slow" => Action::Slow(n, time(w)?),
+            "garbage" => Action::Strangers(n, w.number("the count")?),
+            "consume" if w.next_if("on") => Action::Appetite(n, Appetite::Everything),
+            "consume" if w.next_if("off") => Action::Appetite(n, Appetite::Nothing),
+            "consume" => Action::Appetite(n, Appetite::Rate(w.number("the rate")?)),
+            "send" => Action::Send(n, send(w)?),
+            "call" => Action::Call(n, call(w)?),
+            "lock" => {
+                let lock = one_of(w, &LOCKS.map(|l| (l, l)))?;
+                Action::Lock(n, lock, after(w, "within")?, after(w, "for")?)
+            }
+            "change" => Action::Change(n, change(w)?, after(w, "within")?),
+            "count" => {
+                let counter = one_of(w, &COUNTERS.map(|c| (c, c)))?;
+                Action::Count(n, counter, count(w)?, after(w, "within")?)
+            }
+            "fetch" => Action::Fetch(n, member_after(w, "from")?, after(w, "within")?),
+            "state" => {
+                use Provision::{Gives, Refuses, Silent};
+                Action::Provide(
+                    n,
+                    one_of(w, &[(Gives, "on"), (Refuses, "off"), (Silent, "silent")])?,
+                )
+            }
+            other => return Err(format!("unknown event {other:?}")),
+        })
+    }
+}
+
+fn time(w: &mut Words<'_>) -> Result<Duration, String> {
+    seconds(w.next("a time")?)
+}
+
+/// The time that follows `keyword`.
+fn after(w: &mut Words<'_>, keyword: &str) -> Result<Duration, String> {
+    one_of(w, &[((), keyword)])?;
+    time(w)
+}
+
+fn member_after(w: &mut Words<'_>, keyword: &str) -> Result<Option<String>, String> {
+    w.next_if(keyword).then(|| w.next("the member").map(str::to_owned)).transpose()
+}
+
+fn one_of<T: Copy>(w: &mut Words<'_>, choices: &[(T, &str)]) -> Result<T, String> {
+    let word = w.next("a word")?;
+    choices.iter().find(|(_, name)| *name == word).map(|(value, _)| *value).ok_or_else(|| {
+        let names: Vec<&str> = choices.iter().map(|(_, name)| *name).collect();
+        format!("expected {}, found {word:?}", names.join(" or "))
+    })
+}
+
+fn cut(words: &[String]) -> Action {
+    match words {
+        [from, arrow, to] if arrow == ">" => Action::Cut(from.clone(), to.clone()),
+        _ => Action::Partition(words.split(|w| w == "|").map(<[String]>::to_vec).collect()),
+    }
+}
+
+fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
+    let to = member_after(w, "to")?;
+    let mut m = Outgoing::new(to.as_deref(), w.number("the size")?);
+    while let Ok(word) = w.next("an option") {
+        match word {
+            "oob" => m.oob = true,
+            "unreliable" => m.unreliable = true,
+            "try" => m.try_only = true,
+            "noloop" => m.loopback = false,
+            "within" => m.within = Some(time(w)?),
+            "among" => m.among = Some(w.rest()),
+            "sync" => {
+                let level = one_of(w, &LEVELS)?;
+                let timeout = w.next_if("timeout").then(|| time(w)).transpose()?;
+                m.sync = Some(Sync { level, timeout, to: None });
+            }
+            _ => match Kind::ALL.into_iter().find(|k| k.name() == word) {
+                Some(kind) => m.kind = kind,
+                None => {
+                    m.flags |= Flags::from_name(word)
+                        .ok_or_else(|| format!("unknown option of send: {word:?}"))?;
+                }
+            },
+        }
+    }
+    Ok(m)
+}
+
+fn call(w: &mut Words<'_>) -> Result<Outcall, String> {
+    one_of(w, &[((), "to")])?;
+    let mut to = (!w.next_if("all")).then(Vec::new);
+    while let Some(names) = &mut to
+        && w.peek().is_some_and(|word| word.starts_with(char::is_alphabetic))
+    {
+        names.push(w.next("the member")?.to_owned());
+    }
+    let size = w.number("the size")?;
+    let errand = match w.next("the handler's behaviour")? {
+        "answer" => Errand::Answer,
+        "after" => Errand::After(time(w)?),
+        "fail" => Errand::Fail,
+        "unknown" => Errand::Unknown,
+        "hang" => Errand::Hang,
+        "nest" => Errand::Nest(w.number("the depth")?),
+        other => return Err(format!("unknown handler behaviour {other:?}")),
+    };
+    one_of(w, &[((), "wait")])?;
+    let waits = [
+        (Wait::All, "all"),
+        (Wait::Majority, "majority"),
+        (Wait::First, "first"),
+        (Wait::None, "none"),
+    ];
+    Ok(Outcall { to, size, errand, wait: one_of(w, &waits)?, within: after(w, "within")? })
+}
+
+fn change(w: &mut Words<'_>) -> Result<Change, String> {
+    let verb = w.next("the map operation")?;
+    let mut int = || w.number("a key or value").map(Value::Int);
+    match verb {
+        "put" => Ok(Change::Put { key: int()?, value: int()? }),
+        "put-if-absent" => Ok(Change::PutIfAbsent { key: int()?, value: int()? }),
+        "remove" => Ok(Change::Remove { key: int()? }),
+        other => Err(format!("unknown map operation {other:?}")),
+    }
+}
+
+fn count(w: &mut Words<'_>) -> Result<CounterAction, String> {
+    let verb = w.next("the counter operation")?;
+    let mut int = || w.number("a value");
+    match verb {
+        "get" => Ok(CounterAction::Get),
+        "set" => Ok(CounterAction::Set(int()?)),
+        "add" => Ok(CounterAction::AddAndGet(int()?)),
+        "swap" => Ok(CounterAction::CompareAndSwap { expected: int()?, update: int()? }),
+        "delete" => Ok(CounterAction::Delete),
+        other => Err(format!("unknown counter operation {other:?}")),
+    }
+}

@@ -1,0 +1,181 @@
+//! A drawn configuration as text, so that a failure can be replayed after the generator has changed.
+//!
+//! One setting per line, then one event per line behind its time. `#` begins a comment. Settings
+//! that are left out have their defaults.
+
+use super::action::{Seconds, seconds};
+use super::plan::Tuning;
+use super::{Configuration, Feature, Profile, Stack, Task, node_name};
+use crate::network::Link;
+use crate::oracle::Windows;
+use crate::script::Words;
+use rgroups_core::attributes::AttrValue;
+use std::fmt;
+use std::str::FromStr;
+
+/// The most members that a scenario may have.
+const MAX_MEMBERS: usize = 100;
+
+impl fmt::Display for Configuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (task, t, link) = (&self.task, &self.tuning, &self.link);
+        writeln!(f, "seed {}\nprofile {}\nmembers {}", self.seed, task.profile, task.members)?;
+        let features: Vec<&str> = task.features().into_iter().map(Feature::name).collect();
+        if !features.is_empty() {
+            writeln!(f, "features {}", features.join(" "))?;
+        }
+        if task.has_primary() {
+            writeln!(f, "primary {} {}", task.policy.show(), task.minority.show())?;
+        }
+        if t.uniform {
+            writeln!(f, "uniform")?;
+        }
+        writeln!(f, "transport {}", t.transport.name())?;
+        if let Some(w) = &t.windows {
+            writeln!(f, "windows {} {}", w.messages, w.bytes)?;
+        }
+        for (name, value) in [
+            ("max_credits", Some(t.max_credits)),
+            ("min_threshold", t.min_threshold),
+            ("stable_max_bytes", Some(t.stable_max_bytes)),
+            ("frag_size", Some(t.frag_size)),
+            ("max_size", Some(t.max_size)),
+            ("state_window", t.state_window),
+            ("state_padding", Some(self.padding as u64).filter(|p| *p > 0)),
+            ("largest_payload", Some(self.largest as u64)),
+        ] {
+            value.map_or(Ok(()), |value| writeln!(f, "{name} {value}"))?;
+        }
+        writeln!(f, "delay {} {}", Seconds(link.delay), Seconds(link.jitter))?;
+        for (name, share) in [
+            ("loss", link.loss),
+            ("duplication", link.duplication),
+            ("reordering", link.reordering),
+        ] {
+            if share > 0.0 {
+                writeln!(f, "{name} {share}")?;
+            }
+        }
+        if self.drift.iter().any(|ppm| *ppm != 0) {
+            let drift: Vec<String> = self.drift.iter().map(i32::to_string).collect();
+            writeln!(f, "drift {}", drift.join(" "))?;
+        }
+        writeln!(f)?;
+        self.script().iter().try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+impl FromStr for Configuration {
+    type Err = String;
+
+    /// The error names the line, or says why the stack is invalid.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut c = Configuration {
+            seed: 0,
+            task: Task::new(Profile::Lan, 3),
+            tuning: Tuning::default(),
+            link: Link::lan(),
+            drift: Vec::new(),
+            schedule: Vec::new(),
+            largest: 0,
+            padding: 0,
+        };
+        for (i, line) in text.lines().enumerate() {
+            let line = line.split('#').next().unwrap_or_default();
+            c.read_line(&mut Words::of(line)).map_err(|e| format!("line {}: {e}", i + 1))?;
+        }
+        if !(1..=MAX_MEMBERS).contains(&c.task.members) {
+            return Err(format!("members must be between 1 and {MAX_MEMBERS}"));
+        }
+        let names: Vec<String> = (0..c.task.members).map(node_name).collect();
+        let mut nodes = c.schedule.iter().filter_map(|(_, action)| action.node());
+        if let Some(unknown) = nodes.find(|n| !names.iter().any(|name| name == n)) {
+            return Err(format!("{unknown:?} is not one of the {} members", names.len()));
+        }
+        c.drift.resize(c.task.members, 0);
+        c.validate().map(|()| c)
+    }
+}
+
+impl Configuration {
+    fn read_line(&mut self, w: &mut Words<'_>) -> Result<(), String> {
+        let Ok(key) = w.next("a setting") else { return Ok(()) };
+        let (task, t) = (&mut self.task, &mut self.tuning);
+        match key {
+            "seed" => self.seed = w.number(key)?,
+            "profile" => task.profile = w.next(key)?.parse()?,
+            "members" => task.members = w.number(key)?,
+            "features" => {
+                for name in w.rest() {
+                    *task.switch(name.parse()?) = true;
+                }
+            }
+            "primary" => {
+                task.policy = attribute(w.next("the policy")?)?;
+                task.minority = attribute(w.next("the minority setting")?)?;
+            }
+            "uniform" => t.uniform = true,
+            "transport" => t.transport = w.next(key)?.parse()?,
+            "windows" => {
+                task.stack = Stack::Windows;
+                t.windows = Some(Windows { messages: w.number(key)?, bytes: w.number(key)? });
+            }
+            "max_credits" => t.max_credits = w.number(key)?,
+            "min_threshold" => t.min_threshold = Some(w.number(key)?),
+            "stable_max_bytes" => t.stable_max_bytes = w.number(key)?,
+            "frag_size" => t.frag_size = w.number(key)?,
+            "max_size" => t.max_size = w.number(key)?,
+            "state_window" => t.state_window = Some(w.number(key)?),
+            "state_padding" => self.padding = w.number(key)?,
+            "largest_payload" => self.largest = w.number(key)?,
+            "delay" => {
+                self.link.delay = seconds(w.next("the delay")?)?;
+                self.link.jitter = seconds(w.next("the jitter")?)?;
+            }
+            "loss" => self.link.loss = w.number(key)?,
+            "duplication" => self.link.duplication = w.number(key)?,
+            "reordering" => self.link.reordering = w.number(key)?,
+            "drift" => {
+                while w.peek().is_some() {
+                    self.drift.push(w.number(key)?);
+                }
+            }
+            time => {
+                let at = seconds(time).map_err(|_| format!("unknown setting {time:?}"))?;
+                self.schedule.push((at, super::Action::read(w)?));
+            }
+        }
+        w.end()
+    }
+}
+
+/// Parses the value of a protocol attribute, such as a primary policy.
+///
+/// # Errors
+/// Lists the accepted values.
+pub fn attribute<T: AttrValue>(text: &str) -> Result<T, String> {
+    T::parse(text).ok_or_else(|| format!("expected {}, found {text:?}", T::KIND))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swarm::{Generator, Tasks};
+
+    #[test]
+    fn a_saved_configuration_is_read_back_unchanged() {
+        for seed in 0..60 {
+            let drawn = Configuration::draw(seed, &Generator::default().task(seed));
+            let read: Configuration = drawn.to_string().parse().unwrap();
+            assert_eq!(format!("{read:?}"), format!("{drawn:?}"), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn errors_name_their_cause() {
+        let error = |text: &str| text.parse::<Configuration>().unwrap_err();
+        assert_eq!(error("seed 1\nspeed 2"), "line 2: unknown setting \"speed\"");
+        assert!(error("1s start Z").contains("\"Z\""));
+        assert!(error("features vsync\nwindows 8 1000").contains("view_synchrony"));
+    }
+}
