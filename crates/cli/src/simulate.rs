@@ -25,7 +25,15 @@ pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
     match &a.action {
         SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
             let threads = threads.unwrap_or_else(processors).max(1);
-            run_seeds(*first, *seeds, &generator(shape)?, threads, *coverage, floors.as_deref(), json)
+            run_seeds(
+                *first,
+                *seeds,
+                &generator(shape)?,
+                threads,
+                *coverage,
+                floors.as_deref(),
+                json,
+            )
         }
         SimAction::Replay { source, save, shape, hash, only, quiet } => {
             let part = Selection { only: only.clone(), quiet: *quiet };

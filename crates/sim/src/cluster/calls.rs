@@ -199,7 +199,10 @@ impl Cluster {
 
     /// A call of `life` is given to its stack.
     pub(super) fn call_begins(&mut self, life: Life, op: OpId) {
-        self.record(Some(life), What::Calls(op));
+        // The calls of a map are judged as changes of that map.
+        if number(op) < self.history.calls.len() as u64 {
+            self.record(Some(life), What::Calls(op));
+        }
     }
 
     pub(super) fn requested(&mut self, life: Life, local: Time, request: &Requested) {

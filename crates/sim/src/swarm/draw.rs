@@ -104,6 +104,11 @@ pub(super) const KEYS: i32 = 12;
 /// The locks that members share.
 pub(super) const LOCKS: [&str; 3] = ["door", "gate", "hatch"];
 
+/// The deepest nesting of RPCs. A call of depth `d` causes `members` to the power of `d` calls.
+pub(super) fn max_nesting(members: usize) -> u8 {
+    if members <= 5 { 3 } else { 1 }
+}
+
 /// Load and faults happen in this window; before it nodes start.
 const FAULTS_FROM: Duration = Duration::from_secs(6);
 const FAULTS_UNTIL: Duration = Duration::from_secs(36);
@@ -150,6 +155,11 @@ impl Configuration {
         if task.states {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0006);
             padding = draw.states();
+            if task.maps {
+                // A channel has one state. A map owns it, and does all fetching and providing.
+                draw.schedule
+                    .retain(|(_, a)| !matches!(a, Action::Fetch(..) | Action::Provide(..)));
+            }
             tuning.state_window = draw.rng.chance(0.5).then(|| draw.rng.between(10_000, 100_000));
             if tuning.state_window.is_none() {
                 // With STATE_TRANSFER a state goes into one message.
@@ -379,7 +389,7 @@ impl Draw {
             13..=15 => Errand::Fail,
             16 => Errand::Unknown,
             17 => Errand::Hang,
-            _ => Errand::Nest(self.rng.between(1, 3) as u8),
+            _ => Errand::Nest((self.rng.between(1, 3) as u8).min(max_nesting(self.names.len()))),
         };
         Outcall { to, wait, within, size, errand }
     }

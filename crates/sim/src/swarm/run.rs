@@ -1,6 +1,6 @@
 //! Executing a configuration, phase by phase.
 
-use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS};
+use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS, max_nesting};
 use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
 use super::{Profile, Task};
 use crate::cluster::{Cluster, Errand, Outcall, Outgoing, Settings};
@@ -289,7 +289,7 @@ impl Run {
         if c.task.calls {
             self.final_calls(&names);
         }
-        if let Some(last) = names.last().filter(|_| c.task.states) {
+        if let Some(last) = names.last().filter(|_| c.task.states && !c.task.maps) {
             // Nothing disturbs it, so it is given one, while everybody sends.
             self.cluster.fetch_state(last, None, Duration::from_secs(30));
         }
@@ -334,7 +334,7 @@ impl Run {
 
     /// Everybody calls all, and those all again: nothing disturbs it, so all of it is answered.
     fn final_calls(&mut self, names: &[String]) {
-        for errand in [Errand::Answer, Errand::Nest(2)] {
+        for errand in [Errand::Answer, Errand::Nest(max_nesting(names.len()).min(2))] {
             let (wait, within) = (Wait::All, Duration::from_secs(60));
             let call = Outcall { to: None, wait, within, size: 0, errand };
             for from in names {
