@@ -118,6 +118,19 @@ impl Message {
         self
     }
 
+    /// Marks this as control traffic, which waits neither for credit nor for room in a send window.
+    pub fn mark_control(&mut self) {
+        self.flags |= Flags::NO_FC;
+        self.hints |= Hints::CONTROL;
+    }
+
+    /// The same message after [`Message::mark_control`].
+    #[must_use]
+    pub fn into_control(mut self) -> Self {
+        self.mark_control();
+        self
+    }
+
     /// With this header, replacing one of the same protocol.
     #[must_use]
     #[inline]

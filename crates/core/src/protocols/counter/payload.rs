@@ -4,7 +4,7 @@
 
 use super::table::{Change, Table};
 use crate::wire::{
-    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer,
+    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, Writer,
 };
 use crate::{Uuid, ViewId};
 use bytes::Bytes;
@@ -59,7 +59,7 @@ impl OwnPayload {
 /// that members may have, and it is consumed where it arrives.
 pub(super) fn message(to: Uuid, payload: Bytes) -> wire::Message {
     wire::Message::unicast(to, Body::bytes(payload))
-        .with_flags(Flags::NO_FC)
+        .into_control()
         .with_header(ProtId::COUNTER, Header::Counter)
 }
 

@@ -3,8 +3,7 @@
 
 use super::{LockHolder, LockName, LockStatus, MAX_NAME, Number};
 use crate::wire::{
-    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, WriteExt,
-    Writer,
+    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, WriteExt, Writer,
 };
 use crate::{Uuid, ViewId};
 use alloc::vec::Vec;
@@ -85,7 +84,7 @@ impl LockPayload {
     /// have, and it is consumed where it arrives.
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
         wire::Message::unicast(to, Body::bytes(self.to_bytes()))
-            .with_flags(Flags::NO_FC)
+            .into_control()
             .with_header(ProtId::COUNTER, Header::Counter)
     }
 }

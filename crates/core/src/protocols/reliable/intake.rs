@@ -8,7 +8,7 @@
 //! and made up for before anything else is.
 
 use super::window::Window;
-use crate::wire::{Flags, ProtId};
+use crate::wire::{Flags, Hints, ProtId};
 use crate::{Batch, Consumed, Message, Pool, Receipt};
 
 /// How much a window takes, and when a receiver speaks up.
@@ -180,9 +180,11 @@ impl Intake {
     }
 }
 
-/// A message of the membership or of flow control, which the application never sees.
+/// Whether `m` is control traffic. Hints are not on the wire, so a receiver relies on `NO_FC`, and on
+/// the header for the protocols in which JGroups does not always set that flag.
 fn is_control(m: &Message) -> bool {
-    [ProtId::GMS, ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())
+    m.hints.contains(Hints::CONTROL)
+        || [ProtId::GMS, ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())
 }
 
 #[cfg(test)]

@@ -71,7 +71,8 @@ pub(super) fn in_order(source: Source, number: Option<i64>, cx: &Cx<'_>) -> bool
 fn response(to: Uuid, id: i16) -> wire::Message {
     let header = RsvpHeader { kind: RsvpKind::Response, id };
     wire::Message::unicast(to, Body::Empty)
-        .with_flags(Flags::RSVP | Flags::OOB | Flags::NO_FC)
+        .into_control()
+        .with_flags(Flags::RSVP | Flags::OOB)
         .with_header(ProtId::RSVP, Header::Rsvp(header))
 }
 

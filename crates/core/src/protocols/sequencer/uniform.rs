@@ -222,10 +222,10 @@ fn reach(known: &BTreeMap<Uuid, Reach>, of: Uuid, view: &View) -> Option<i64> {
     known.get(&of).filter(|(number, _)| *number == view.id.id).map(|(_, n)| *n)
 }
 
-/// It needs no credit: what waits for it holds all there is.
+/// Control traffic: the messages that wait for it may hold all credit and fill every window.
 fn message(to: Option<Uuid>, (view, seqno): Reach) -> wire::Message {
     let mut m = wire::Message::multicast(Body::bytes(view.to_be_bytes().to_vec()));
     m.dest = to.map(Into::into);
     let header = Header::Sequencer2(Sequencer2Header { kind: HAVE, seqno, count: 0 });
-    m.with_flags(Flags::OOB | Flags::NO_FC).with_header(ProtId::SEQUENCER2, header)
+    m.into_control().with_flags(Flags::OOB).with_header(ProtId::SEQUENCER2, header)
 }

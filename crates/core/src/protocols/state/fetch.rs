@@ -198,6 +198,7 @@ impl StateTransfer {
         let dialect = self.settings.dialect;
         let mut m = dialect.message(provider, StreamingKind::Request, had, None, Body::Empty);
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
+        super::outgoing::exempt(&mut m, provider);
         cx.send_down(m);
         self.look_again(cx);
     }

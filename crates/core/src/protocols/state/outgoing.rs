@@ -12,7 +12,7 @@ use super::serve::Step;
 use crate::protocols::suspensions::Suspension;
 use crate::size::carried_below;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Flags, Headers};
+use crate::wire::{self, Body, Headers};
 use crate::{AppEvent, Cx, Dir, DropReason, Event, SendRefusal, SendToken, Time, Trace, Uuid, tag};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -98,7 +98,7 @@ impl StateTransfer {
         };
         let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);
         let ours = tag::is_rgroups(to);
-        m.flags |= exempt(to);
+        exempt(&mut m, to);
         cx.send_down(m);
         let room = match ours {
             true => {
@@ -165,7 +165,7 @@ impl StateTransfer {
             let body = Body::Bytes(Some(piece));
             let mut m = dialect.message(to, StreamingKind::Part, None, None, body);
             match &mut out.room {
-                Room::Told { .. } => m.flags |= exempt(to),
+                Room::Told { .. } => exempt(&mut m, to),
                 Room::Credit { under_way } => {
                     *under_way += 1;
                     m.token = Some(cx.own_token(PART | out.request));
@@ -193,7 +193,7 @@ impl StateTransfer {
     fn end_stream(&mut self, to: Uuid, cx: &mut Cx<'_>) {
         let Some(Step::Giving(out)) = self.serving.open.remove(&to) else { return };
         let mut m = self.settings.dialect.message(to, StreamingKind::Eof, None, None, Body::Empty);
-        m.flags |= exempt(to);
+        exempt(&mut m, to);
         cx.send_down(m);
         self.counters.states_sent += 1;
         cx.trace(|| Trace::State { what: "sent", with: to });
@@ -293,7 +293,9 @@ impl StateTransfer {
     }
 }
 
-/// What goes to members of this toolkit needs no credit: it has room of its own.
-pub(super) fn exempt(to: Uuid) -> Flags {
-    if tag::is_rgroups(to) { Flags::NO_FC } else { Flags::empty() }
+/// Between rgroups members a state transfer is control traffic: `STATE.window` bounds it.
+pub(super) fn exempt(m: &mut wire::Message, to: Uuid) {
+    if tag::is_rgroups(to) {
+        m.mark_control();
+    }
 }

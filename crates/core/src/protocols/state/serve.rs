@@ -329,7 +329,7 @@ impl StateTransfer {
         let body = Body::Bytes(Some(body.freeze()));
         let mut m = self.settings.dialect.message(to, StreamingKind::Failure, None, None, body);
         if self.settings.dialect == Dialect::Streamed {
-            m.flags |= exempt(to);
+            exempt(&mut m, to);
         }
         cx.send_down(m);
     }

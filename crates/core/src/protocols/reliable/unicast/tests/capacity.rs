@@ -269,3 +269,13 @@ fn a_jgroups_sender_that_waits_may_send_a_message_now_and_then() {
     b.run(Duration::from_secs(60));
     assert!(acks(&b.sent()).is_empty());
 }
+
+#[test]
+fn control_traffic_passes_a_full_window_and_its_backlog() {
+    let mut a = sender(6);
+    assert_eq!(seqnos(&a.sent()), [1, 2, 3, 4]);
+    for _ in 0..20 {
+        a.send(text(2, "control").into_control(), None);
+    }
+    assert_eq!(seqnos(&a.sent()), (5..=24).collect::<Vec<_>>());
+}
