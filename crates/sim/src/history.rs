@@ -9,7 +9,7 @@ use rgroups_core::map::{Change, Replica};
 use rgroups_core::protocols::counter::CounterAction;
 use rgroups_core::protocols::lock::LockLoss;
 use rgroups_core::rpc::Wait;
-use rgroups_core::wire::{Flags, Value};
+use rgroups_core::wire::Value;
 use rgroups_core::{Duration, OpId, Pool, SendResult, SyncLevel, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,10 +56,8 @@ pub struct SentMessage {
     pub reliable: bool,
     /// The sender gets a copy of its multicast.
     pub loopback: bool,
-    /// Bytes.
+    /// Bytes. For objects and composites, an upper bound on the encoding that FRAG2 would cut.
     pub size: usize,
-    /// The flags that it was sent with.
-    pub flags: Flags,
     /// Its sender waits until it is acknowledged at this level, at most so long.
     pub sync: Option<(SyncLevel, Option<Duration>)>,
 }

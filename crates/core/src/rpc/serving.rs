@@ -171,13 +171,12 @@ impl Caller {
         }
         let (kind, body) = forms::write_answer(&answer, form);
         let mut flags = flags - Flags::RSVP - Flags::RSVP_NB - Flags::SERIALIZED;
-        // An answer never waits for credit (DECISIONS 16): those of a caller are bounded by its own
-        // calls, and whoever waits for an answer may be what holds the credit back.
-        flags |= Flags::NO_FC;
         if forms::is_serialized(&answer, form, &body) {
             flags |= Flags::SERIALIZED;
         }
-        let m = message(member, kind, id, body).with_flags(flags);
+        // An answer never waits for credit (DECISIONS 16): those of a caller are bounded by its own
+        // calls, and whoever waits for an answer may be what holds the credit back.
+        let m = message(member, kind, id, body).with_flags(flags).into_control();
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);
         }

@@ -409,8 +409,7 @@ impl Cluster {
             ordered: !m.oob && !m.unreliable && !bypasses_order,
             reliable: !m.unreliable,
             loopback: m.loopback,
-            size: message.length(),
-            flags: message.flags,
+            size: payloads::size(&message),
             sync: sync.as_ref().map(|s| (s.level, s.timeout)).or(flagged),
         });
         self.record(Some(sender), What::Sent(id));

@@ -3,11 +3,21 @@
 use crate::history::MessageId;
 use crate::payload::{self, Kind, SMALLEST};
 use rgroups_core::Uuid;
-use rgroups_core::wire::Body;
+use rgroups_core::wire::{Body, Encode, Message};
 use std::collections::BTreeMap;
 
 /// Sender, whether it is a multicast, kind, size.
 type Shape = (Uuid, bool, Kind, usize);
+
+/// See [`SentMessage::size`](crate::history::SentMessage::size).
+pub(super) fn size(message: &Message) -> usize {
+    /// The source address and the RSVP header are added before the message is encoded.
+    const ADDED: usize = 32;
+    match message.body {
+        Body::Object(_) | Body::Composite(_) => message.encoded_len() + ADDED,
+        _ => message.length(),
+    }
+}
 
 /// The bodies sent so far.
 #[derive(Debug, Default)]

@@ -141,7 +141,6 @@ impl Scene {
             ordered: !oob,
             reliable: true,
             loopback: true,
-            flags: rgroups_core::wire::Flags::empty(),
             size: payload::SMALLEST,
             sync: None,
         });

@@ -292,7 +292,6 @@ pub(crate) mod made {
             ordered: true,
             reliable: true,
             loopback: true,
-            flags: rgroups_core::wire::Flags::empty(),
             size: 100,
             sync: None,
         });

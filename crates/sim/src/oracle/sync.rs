@@ -355,7 +355,6 @@ mod tests {
             ordered: true,
             reliable: true,
             loopback: true,
-            flags: rgroups_core::wire::Flags::empty(),
             size: 100,
             sync: Some((SyncLevel::OnDeliver, timeout)),
         });

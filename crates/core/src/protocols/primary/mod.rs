@@ -147,7 +147,11 @@ impl Primary {
     }
 
     fn claim(&self) -> PrimaryClaim {
-        let minority = self.config.minority;
+        let minority = match self.config.minority {
+            // Members join one by one. If they left views below the quorum, no group would ever form.
+            Minority::Leave if self.record.formed.is_none() => Minority::Refuse,
+            configured => configured,
+        };
         let (primacy, until) = match (self.stage, self.trusted_until) {
             (Stage::Formed, Some(until)) => (Primacy::Yes, until),
             (Stage::Refused, _) => (Primacy::No, Time::ZERO),

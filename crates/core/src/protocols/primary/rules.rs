@@ -49,7 +49,7 @@ pub enum Minority {
     Report,
     /// It says so, and refuses to send. While it does not know, sends wait.
     Refuse,
-    /// It leaves the group.
+    /// It leaves the group. Until it knows of a primary view, it stays and refuses to send.
     Leave,
 }
 

@@ -337,3 +337,18 @@ fn there_is_never_more_than_one_primary_view_and_they_form_a_chain() {
     let links: usize = (0..60).map(|seed| chaos(seed, 3 + seed as usize % 4, 12)).sum();
     assert!(links > 100, "{links}");
 }
+
+#[test]
+fn members_leave_a_minority_but_not_a_group_that_is_still_forming() {
+    let config = PrimaryConfig { quorum: 3, minority: Minority::Leave, ..PrimaryConfig::default() };
+    let mut m = Members::new(5, &config);
+    let must_leave = |m: &Members| m.all[1].stack.group().primary.is_some_and(|c| c.must_leave());
+    m.install(1, &[0, 1]);
+    m.pass(LEASE);
+    assert_eq!((m.says(1), must_leave(&m)), (No, false));
+    m.install(2, &[0, 1, 2, 3, 4]);
+    m.pass(LEASE);
+    m.install(3, &[0, 1]);
+    m.pass(LEASE);
+    assert_eq!((m.says(1), must_leave(&m)), (No, true));
+}

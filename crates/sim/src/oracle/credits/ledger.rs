@@ -4,7 +4,6 @@
 use super::super::Conditions;
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
-use rgroups_core::wire::Flags;
 use rgroups_core::{Pool, SendResult, Time, Uuid, View};
 use std::collections::BTreeMap;
 
@@ -56,9 +55,7 @@ impl<'a> Ledger<'a> {
         for f in &h.facts {
             let (What::Sent(m), Some(life)) = (&f.what, f.life) else { continue };
             let end = over.get(m);
-            if end.is_some_and(|(_, refused)| *refused)
-                || h.message(*m).flags.contains(Flags::NO_FC)
-            {
+            if end.is_some_and(|(_, refused)| *refused) {
                 continue;
             }
             let over = end.map(|(at, _)| *at);
