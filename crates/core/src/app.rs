@@ -57,6 +57,10 @@ pub enum Command {
     /// Of the driver: datagrams found no room in a socket that holds so many bytes. For a while
     /// all senders together are granted no more than that at a time.
     Overrun(u64),
+    /// Reports how far the driver is behind the application, so that a flush can cover messages
+    /// that were accepted but not yet submitted. A driver that submits every accepted message
+    /// within one turn need not send it.
+    Backlog(Backlog),
     /// Ask another member for its state. Answered by [`AppEvent::StateFetched`].
     FetchState(FetchState),
     /// The answer to [`AppEvent::StateRequested`].
@@ -454,6 +458,15 @@ pub enum SendResult {
     Refused(SendRefusal),
 }
 
+/// Running totals of the requests in a driver's queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Requests that the driver has accepted from the application.
+    pub accepted: u64,
+    /// Requests that the driver has submitted to the stack.
+    pub submitted: u64,
+}
+
 /// The end of a synchronous send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncOutcome {
@@ -461,8 +474,10 @@ pub struct SyncOutcome {
     pub acknowledged: Vec<Uuid>,
     /// Who left the view meanwhile.
     pub left: Vec<Uuid>,
-    /// Who received it and said that the application could not handle it.
+    /// Members that dropped, or failed to process, the message or an earlier one that it covers.
     pub failed: Vec<Uuid>,
+    /// Members that discarded the message because they have chosen not to receive.
+    pub not_receiving: Vec<Uuid>,
     /// Of those in `acknowledged`, for whom stability or the acknowledgement of the reliable layer
     /// stands in: members of other toolkits that did not answer.
     pub by_stability: Vec<Uuid>,

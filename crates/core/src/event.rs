@@ -299,6 +299,11 @@ pub enum Query {
     OwnRoom,
     /// Do messages wait whose senders were told that they go out? (every layer that keeps some)
     Unsent,
+    /// Is such an application message queued without a sequence number? (every layer that queues
+    /// messages, and only if so)
+    Queued(crate::queued::Filter),
+    /// How many messages has the application submitted? (entry layer)
+    Submissions,
     /// Is an answer to [`Event::Confirm`] missing? (reliable multicast and unicast)
     Unconfirmed,
     /// Does this line wait above the protocols, or is it closed? (entry layer, if so)
@@ -390,7 +395,14 @@ pub enum Answer {
     Number(i64),
     /// To `Unsent` and `Unconfirmed`; with nothing left there is no answer.
     Rest(Rest),
-    /// To `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
+    /// To `Submissions`.
+    Submissions {
+        /// The serial number of the next message.
+        next_serial: u64,
+        /// The state of the driver's queue.
+        backlog: crate::app::Backlog,
+    },
+    /// To `Queued`, `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
     Held(bool),
 }
 

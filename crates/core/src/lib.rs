@@ -28,6 +28,7 @@ pub mod node;
 pub mod plan;
 pub mod protocol;
 pub mod protocols;
+pub mod queued;
 pub mod rng;
 pub mod row;
 pub mod rpc;
@@ -61,7 +62,9 @@ pub use stack::{Env, Stack};
 pub use suspicion::{Evidence, Suspicion};
 pub use time::Time;
 pub use timers::TimerKey;
-pub use token::{Consumed, OpId, Pool, Receipt, RsvpTag, SendToken, SyncLevel, Withdrawal};
+pub use token::{
+    Consumed, Disposition, OpId, Pool, Receipt, RsvpTag, SendToken, SyncLevel, Withdrawal,
+};
 pub use trace::{DropReason, Trace};
 pub use view::{View, ViewId};
 

@@ -19,6 +19,9 @@ pub struct Message {
     pub receipt: Receipt,
     /// Down, from the entry layer to RSVP: somebody waits for acknowledgements.
     pub sync: Option<Box<SyncRequest>>,
+    /// Down: the position among the application's sends, see [`crate::queued`]. Fragments and
+    /// clones share it; 0 for messages of protocols.
+    pub serial: u64,
     /// Up: where it stands in total order.
     pub ordered: Option<Box<Ordered>>,
 }
@@ -47,7 +50,7 @@ impl Message {
 
 impl Clone for Message {
     fn clone(&self) -> Self {
-        self.wire.clone().into()
+        Self { serial: self.serial, ..self.wire.clone().into() }
     }
 }
 

@@ -59,11 +59,15 @@ pub enum Mutant {
     ClaimsNotAwaited,
     /// LOCK keeps what it holds when it can no longer trust its view to be the primary one.
     LockOutlivesLease,
+    /// An acknowledgement covers only the earlier messages that took the same path.
+    AckCoversOnePath,
+    /// A sender gives up on its last multicast after three announcements.
+    TailNotConfirmed,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 25] = [
+    pub const ALL: [Mutant; 27] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -89,6 +93,8 @@ impl Mutant {
         Mutant::RequestsForgotten,
         Mutant::ClaimsNotAwaited,
         Mutant::LockOutlivesLease,
+        Mutant::AckCoversOnePath,
+        Mutant::TailNotConfirmed,
     ];
 
     /// Its name on command lines.
@@ -120,6 +126,8 @@ impl Mutant {
             Mutant::RequestsForgotten => "requests-forgotten",
             Mutant::ClaimsNotAwaited => "claims-not-awaited",
             Mutant::LockOutlivesLease => "lock-outlives-lease",
+            Mutant::AckCoversOnePath => "ack-covers-one-path",
+            Mutant::TailNotConfirmed => "tail-not-confirmed",
         }
     }
 

@@ -24,6 +24,8 @@ pub struct Row {
     pub account: Account,
     /// What total order has to do with it.
     pub order: Order,
+    /// Down: the [`Message::serial`] of all its messages.
+    pub serial: u64,
 }
 
 /// Where a row stands in total order.
@@ -86,7 +88,14 @@ impl Row {
     /// A row to be sent.
     #[must_use]
     pub fn sent(src: Uuid, payloads: Vec<Bytes>) -> Self {
-        Self { src, numbers: None, payloads, account: Account::default(), order: Order::None }
+        Self {
+            src,
+            numbers: None,
+            payloads,
+            account: Account::default(),
+            order: Order::None,
+            serial: 0,
+        }
     }
 
     /// The row of a packet.
@@ -164,10 +173,11 @@ impl Row {
 
     /// The messages as they go down, without source.
     pub fn into_messages(self) -> impl DoubleEndedIterator<Item = Message> + ExactSizeIterator {
-        let Row { numbers, payloads, account, order, .. } = self;
+        let Row { numbers, payloads, account, order, serial, .. } = self;
         payloads.into_iter().enumerate().map(move |(i, payload)| {
             let receipt = account.receipt(&payload);
-            let mut m = Message { receipt, ..message_of(payload, order == Order::Wrapped).into() };
+            let mut m =
+                Message { receipt, serial, ..message_of(payload, order == Order::Wrapped).into() };
             if let Some((id, first)) = numbers {
                 let number = first.wrapping_add(i as i64);
                 match order {

@@ -110,6 +110,19 @@ pub struct Receipt {
     pub reassembled: Option<u32>,
 }
 
+/// What became of consumed messages. Every disposition returns their credit; only `Handled` lets
+/// them be reported as delivered. The greater of two dispositions describes both messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Disposition {
+    /// The application, or a service acting for it, processed them.
+    #[default]
+    Handled,
+    /// They were discarded because the application has chosen not to receive messages.
+    NotReceiving,
+    /// The application failed to process them, or they were dropped.
+    Failed,
+}
+
 /// The application, or a layer that absorbs messages, is done with messages of `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumed {
@@ -127,8 +140,8 @@ pub struct Consumed {
     pub rsvp: Option<RsvpTag>,
     /// Where RSVP counted them; 0: nowhere.
     pub place: u32,
-    /// The application could not handle the message that `rsvp` names: its sender is told so.
-    pub failed: bool,
+    /// Reported to the synchronous sends and flushes that cover these messages.
+    pub disposition: Disposition,
     /// The number of the message, if it was put together by fragmentation.
     pub reassembled: Option<u32>,
 }
@@ -145,14 +158,14 @@ impl Consumed {
             messages: 1,
             rsvp: r.rsvp,
             place: r.place,
-            failed: false,
+            disposition: Disposition::Handled,
             reassembled: r.reassembled,
         }
     }
 
     /// Adds `other` if it is of the same account and nobody waits for it in particular.
     pub fn absorb(&mut self, other: &Consumed) -> bool {
-        let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.place);
+        let account = |c: &Consumed| (c.from, c.pool, c.epoch, c.place, c.disposition);
         let same = account(self) == account(other);
         if !same || other.rsvp.is_some() || other.reassembled.is_some() {
             return false;

@@ -182,6 +182,18 @@ pub const ALL: &[Code] = &[
         "send_and_wait tells more",
     ),
     code(
+        "RG0434",
+        None,
+        "messages without flow control were dropped at the inbound limit",
+        "read events faster, raise inbound_limit, or send with flow control",
+    ),
+    code(
+        "RG0435",
+        None,
+        "a receiver callback panicked",
+        "see the panic message on standard error; senders are told that the message failed",
+    ),
+    code(
         "RG0440",
         Some("JGRP000010"),
         "a packet of another version",

@@ -8,7 +8,7 @@ use crate::{Address, Message, Primacy, View, ViewId};
 use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core as core;
-use rgroups_core::{Command, Consumed, Row, Uuid};
+use rgroups_core::{Command, Consumed, Disposition, Row, Uuid};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,6 +48,16 @@ pub enum Event {
     /// come into the next view with this member deliver them for certain; or the view has members of JGroups, which
     /// do not say what they have.
     NotUniform,
+    /// Reliable messages were dropped because this member read too slowly and more than
+    /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) was queued. Only a sender that ignores
+    /// backpressure can cause it: a JGroups member that sets `NO_FC`, or a stack without flow
+    /// control. The event follows the messages that were queued at the time.
+    MessagesDropped {
+        /// Their sender.
+        from: Address,
+        /// How many messages were dropped since the last such event.
+        count: u64,
+    },
     /// This member is about to exclude another one. Comes before the view without it, at the member
     /// that makes that view; no view follows if the suspect is heard in the last moment.
     Suspected {
@@ -84,7 +94,13 @@ pub(crate) enum Happening {
 /// **Reading is what keeps senders going.** A message counts as consumed when the stream is polled
 /// again after it was returned, or when `Events` is dropped. Until then its bytes are not given
 /// back to its sender as credit, so a reader that stops makes senders wait, and nothing is lost and
-/// nothing piles up. Dropping `Events` consumes everything from then on.
+/// nothing piles up.
+///
+/// **Dropping `Events` makes the member a pure sender.** Later messages are discarded, their credit
+/// is returned, and synchronous sends list the member in
+/// [`not_receiving`](crate::SyncOutcome::not_receiving). If the reader had begun to read messages,
+/// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
+/// dropped by a panic, so are the current message and all later ones.
 #[derive(Debug)]
 pub struct Events {
     owner: Arc<Owner>,
@@ -95,8 +111,10 @@ pub struct Events {
     /// Returned by the last poll, consumed by the next one.
     held: Vec<Consumed>,
     held_weight: u64,
-    /// The last message that was returned is one whose sender waits for its consumption.
-    last_awaited: bool,
+    /// The sender and the place of the last message that was returned, until it is consumed.
+    last: Option<(Uuid, u32)>,
+    /// Whether a message was ever returned.
+    has_read: bool,
     /// Consumed, not yet reported.
     owed: Vec<Consumed>,
     owed_weight: u64,
@@ -152,7 +170,8 @@ impl Events {
             row: None,
             held: Vec::new(),
             held_weight: 0,
-            last_awaited: false,
+            last: None,
+            has_read: false,
             owed: Vec::new(),
             owed_weight: 0,
             cut: None,
@@ -219,14 +238,16 @@ impl Events {
         }
     }
 
-    /// Says that the message that was returned last could not be handled. Its sender, if it waits
-    /// with [`SyncLevel::OnDeliver`](crate::SyncLevel), finds this member in
-    /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). It counts as consumed all the same.
+    /// Reports that the application failed to process the message that was returned last.
+    ///
+    /// The next synchronous send of its sender at [`SyncLevel::OnDeliver`](crate::SyncLevel) that
+    /// covers it, and the next flush of each member, list this member in
+    /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). Its credit is returned as usual.
     pub fn fail(&mut self) {
-        let awaited = std::mem::take(&mut self.last_awaited);
-        let last = self.held.iter_mut().rev().find(|c| c.rsvp.is_some());
-        if let (true, Some(last)) = (awaited, last) {
-            last.failed = true;
+        self.hold_row();
+        let last = self.last;
+        if let Some(held) = self.held.iter_mut().rev().find(|c| Some((c.from, c.place)) == last) {
+            held.disposition = Disposition::Failed;
         }
     }
 
@@ -296,7 +317,7 @@ impl Events {
     fn settle(&mut self) {
         self.hold_row();
         let mut awaited = false;
-        self.last_awaited = false;
+        self.has_read |= self.last.take().is_some();
         for c in self.held.drain(..) {
             awaited |= c.rsvp.is_some() || c.reassembled.is_some();
             if !self.owed.iter_mut().rev().take(8).any(|o| o.absorb(&c)) {
@@ -307,6 +328,13 @@ impl Events {
         if awaited || self.owed_weight >= self.owner.shared.report_consumed {
             self.report();
         }
+    }
+
+    /// Like [`Events::settle`], for messages that were handled at best as `disposition` says.
+    fn settle_as(&mut self, disposition: Disposition) {
+        self.hold_row();
+        self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
+        self.settle();
     }
 
     fn report(&mut self) {
@@ -337,7 +365,7 @@ impl Events {
             if let Some(m) = self.batch.next() {
                 give_back(&mut self.held, self.from, m.receipt);
                 self.held_weight += weight(&m);
-                self.last_awaited = m.receipt.rsvp.is_some();
+                self.last = Some((self.from, m.receipt.place));
                 if self.cut.as_ref().is_some_and(|c| c.contains(self.from, &m)) {
                     continue;
                 }
@@ -357,6 +385,9 @@ impl Events {
                 }
                 Item::NotSynchronous { view } => {
                     return Some(Happening::Event(Event::NotSynchronous { view }));
+                }
+                Item::MessagesDropped { from, count } => {
+                    return Some(Happening::Event(Event::MessagesDropped { from, count }));
                 }
                 Item::NotUniform => return Some(Happening::Event(Event::NotUniform)),
                 Item::Suspected { member, by, reason } => {
@@ -389,7 +420,7 @@ impl Events {
         while let Some(payload) = row.next() {
             let (from, number) = (row.from, row.number);
             self.held_weight += crate::inbox::cost_of(payload.len());
-            self.last_awaited = false;
+            self.last = Some((from, row.account.place));
             if !self.cut.as_ref().is_some_and(|c| c.contains_number(row.numbered_by, number)) {
                 return Some(Message::received(Address(from), payload));
             }
@@ -409,10 +440,14 @@ impl Stream for Events {
 
 impl Drop for Events {
     fn drop(&mut self) {
+        let panicked = std::thread::panicking();
+        self.settle_as(if panicked { Disposition::Failed } else { Disposition::Handled });
+        let later = if panicked { Disposition::Failed } else { Disposition::NotReceiving };
+        let unread = if self.has_read { Disposition::Failed } else { later };
         while self.take_ready().is_some() {}
-        self.settle();
+        self.settle_as(unread);
         self.report();
-        let rest = self.owner.shared.outbox.abandon();
+        let rest = self.owner.shared.outbox.abandon(unread, later);
         if !rest.is_empty() {
             self.owner.shared.inbox.push(Request::Command(Command::Consumed(rest)));
         }

@@ -118,7 +118,8 @@ pub(crate) enum Attempt {
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) requests: Vec<Request>,
-    pub(crate) more: bool,
+    /// How many requests are left in the queue.
+    pub(crate) left: usize,
 }
 
 /// A line's credit as a driver found it.
@@ -336,7 +337,7 @@ impl Inbox {
             taken.requests.push(request);
         }
         state.bytes = state.bytes.saturating_sub(bytes);
-        taken.more = !state.requests.is_empty();
+        taken.left = state.requests.len();
         taken
     }
 

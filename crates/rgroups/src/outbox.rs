@@ -3,11 +3,18 @@
 use crate::state::StateResponder;
 use crate::{Address, Primacy, View, ViewId};
 use bytes::Bytes;
-use rgroups_core::{Consumed, Delivery, Message, Pool, Receipt, Row, Uuid};
-use std::collections::VecDeque;
+use rgroups_core::protocols::entry::NO_FC_ALLOWANCE;
+use rgroups_core::wire::Flags;
+use rgroups_core::{Consumed, Delivery, Disposition, Message, Pool, Receipt, Row, Uuid, tag};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+
+/// Bytes of reliable messages without flow control that each rgroups sender may have queued
+/// whatever the limit. Such a sender slows down by itself well before this, unless its stack has no
+/// flow control at all.
+const RESERVED_PER_SENDER: u64 = 8 * NO_FC_ALLOWANCE;
 
 /// One thing that happened.
 #[derive(Debug)]
@@ -33,6 +40,11 @@ pub(crate) enum Item {
     },
     /// What follows until the next view is not known to be everywhere.
     NotUniform,
+    /// Reliable messages were dropped at the inbound limit.
+    MessagesDropped {
+        from: Address,
+        count: u64,
+    },
     /// We are about to exclude a member.
     Suspected {
         member: Address,
@@ -59,12 +71,17 @@ struct State {
     items: VecDeque<Item>,
     messages: u64,
     bytes: u64,
+    /// Queued bytes without flow control.
     exempt: u64,
+    /// The reliable ones among them, by sender.
+    exempt_reliable: BTreeMap<Uuid, u64>,
+    /// Dropped reliable messages that the reader has not been told of, by sender.
+    dropped: BTreeMap<Uuid, u64>,
     reader: Option<Waker>,
     /// Nothing follows.
     ended: bool,
-    /// Nobody reads.
-    abandoned: bool,
+    /// Once the reader is gone: what becomes of messages.
+    abandoned: Option<Disposition>,
 }
 
 /// What the reader found.
@@ -109,28 +126,24 @@ impl Outbox {
             if let Item::Row(row) = item {
                 item = counted(row);
             }
+            if let Some(disposition) = state.abandoned {
+                discard(item, disposition, &mut back);
+                continue;
+            }
             if let Item::Row(row) = &item {
-                if state.abandoned {
-                    back.extend(row.consumed());
-                    continue;
-                }
                 let bytes = row.cost(crate::inbox::cost_of(0));
                 state.bytes += bytes;
                 state.messages += row.len() as u64;
                 self.unconsumed.fetch_add(bytes, Ordering::Relaxed);
             }
             if let Item::Messages { from, messages } = &mut item {
-                if state.abandoned {
-                    messages.iter().for_each(|m| give_back(&mut back, *from, m.receipt));
-                    continue;
-                }
                 self.limit_exempt(&mut state, *from, messages, &mut back);
                 let bytes: u64 = messages.iter().map(weight).sum();
                 state.bytes += bytes;
                 state.messages += messages.len() as u64;
                 self.unconsumed.fetch_add(bytes, Ordering::Relaxed);
             }
-            if !state.abandoned {
+            if !matches!(&item, Item::Messages { messages, .. } if messages.is_empty()) {
                 state.items.push_back(item);
             }
         }
@@ -157,19 +170,27 @@ impl Outbox {
             if !is_exempt(m) {
                 return true;
             }
-            let fits = state.exempt == 0 || state.exempt + weight(m) <= self.exempt_limit;
+            let reliable = !m.has(Flags::NO_RELIABILITY);
+            let of_sender = state.exempt_reliable.get(&from).copied().unwrap_or(0) + weight(m);
+            let fits = state.exempt == 0
+                || state.exempt + weight(m) <= self.exempt_limit
+                || (reliable && tag::is_rgroups(from) && of_sender <= RESERVED_PER_SENDER);
             if fits {
                 state.exempt += weight(m);
-            } else {
-                match m.receipt.rsvp {
-                    Some(_) => {
-                        back.push(Consumed { failed: true, ..Consumed::one(from, m.receipt) })
-                    }
-                    None => give_back(back, from, m.receipt),
+                if reliable {
+                    state.exempt_reliable.insert(from, of_sender);
                 }
+            } else {
+                if reliable {
+                    *state.dropped.entry(from).or_default() += 1;
+                }
+                // No acknowledgement covers an unreliable message.
+                let disposition = if reliable { Disposition::Failed } else { Disposition::Handled };
+                add(back, Consumed { disposition, ..Consumed::one(from, m.receipt) });
                 if self.refused.fetch_add(1, Ordering::Relaxed) == 0 {
                     tracing::warn!(
                         limit = self.exempt_limit,
+                        code = "RG0434",
                         "inbound_limit reached: messages without flow control are dropped"
                     );
                 }
@@ -202,6 +223,10 @@ impl Outbox {
         state.messages = 0;
         state.bytes = 0;
         state.exempt = 0;
+        state.exempt_reliable.clear();
+        for (from, count) in std::mem::take(&mut state.dropped) {
+            state.items.push_back(Item::MessagesDropped { from: Address(from), count });
+        }
         Refill::Items(std::mem::take(&mut state.items))
     }
 
@@ -210,34 +235,17 @@ impl Outbox {
         self.unconsumed.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Nobody will read any more; what was not read comes back.
-    pub(crate) fn abandon(&self) -> Vec<Consumed> {
+    /// Discards the queued messages as `unread`, and all later ones as `later`.
+    pub(crate) fn abandon(&self, unread: Disposition, later: Disposition) -> Vec<Consumed> {
         let mut back = Vec::new();
         let mut state = self.lock();
-        state.abandoned = true;
+        state.abandoned = Some(later);
         state.reader = None;
         let items = std::mem::take(&mut state.items);
         self.consumed(state.bytes);
         (state.bytes, state.messages, state.exempt) = (0, 0, 0);
         drop(state);
-        for item in items {
-            match item {
-                Item::Messages { from, messages } => {
-                    messages.iter().for_each(|m| give_back(&mut back, from, m.receipt));
-                }
-                Item::Row(row) => back.extend(row.consumed()),
-                // Whoever asks for a state hears that nobody reads its question.
-                Item::StateRequested(_)
-                | Item::View(_)
-                | Item::Rejoining { .. }
-                | Item::TailUnknown { .. }
-                | Item::NotSynchronous { .. }
-                | Item::NotUniform
-                | Item::Suspected { .. }
-                | Item::Primary { .. }
-                | Item::State { .. } => {}
-            }
-        }
+        items.into_iter().for_each(|item| discard(item, unread, &mut back));
         back
     }
 
@@ -263,11 +271,28 @@ pub(crate) fn weight(m: &Message) -> u64 {
     crate::inbox::cost_of(m.receipt.bytes as usize).max(m.length() as u64)
 }
 
-/// Adds a message to what is given back, joined with others of its account where possible.
+/// Adds a handled message to what is given back.
 pub(crate) fn give_back(back: &mut Vec<Consumed>, from: Uuid, receipt: Receipt) {
-    let one = Consumed::one(from, receipt);
+    add(back, Consumed::one(from, receipt));
+}
+
+/// Adds to what is given back, joined with others of its account where possible.
+fn add(back: &mut Vec<Consumed>, one: Consumed) {
     if !back.iter_mut().rev().take(8).any(|c| c.absorb(&one)) {
         back.push(one);
+    }
+}
+
+/// Gives back the messages of an item that the application will never see. Dropping a state
+/// request refuses it.
+fn discard(item: Item, disposition: Disposition, back: &mut Vec<Consumed>) {
+    match item {
+        Item::Messages { from, messages } => {
+            let consumed = messages.iter().map(|m| Consumed::one(from, m.receipt));
+            consumed.for_each(|c| add(back, Consumed { disposition, ..c }));
+        }
+        Item::Row(row) => back.extend(row.consumed().map(|c| Consumed { disposition, ..c })),
+        _ => {}
     }
 }
 
@@ -293,7 +318,7 @@ mod tests {
     fn an_abandoned_queue_gives_everything_back() {
         let q = Outbox::new(1000);
         assert!(q.push(batch(vec![message(Pool::Multicast, 500)])).is_empty());
-        assert_eq!(q.abandon()[0].bytes, 500);
+        assert_eq!(q.abandon(Disposition::Failed, Disposition::NotReceiving)[0].bytes, 500);
         assert_eq!(q.push(batch(vec![message(Pool::Multicast, 700)]))[0].bytes, 700);
         assert_eq!(q.gauges(), (0, 0, 0, 0));
     }
@@ -307,5 +332,14 @@ mod tests {
         assert_eq!(q.gauges().3, 1);
         q.push(batch((0..3).map(|_| message(Pool::Multicast, 500)).collect()));
         assert_eq!(q.gauges().0, 5);
+    }
+
+    #[test]
+    fn a_dropped_reliable_message_fails_and_is_announced_to_the_reader() {
+        let q = Outbox::new(1000);
+        let back = q.push(batch((0..4).map(|_| message(Pool::Exempt, 500)).collect()));
+        assert_eq!((back[0].messages, back[0].disposition), (2, Disposition::Failed));
+        let Refill::Items(items) = q.refill(None) else { panic!("messages are queued") };
+        assert!(matches!(items.back(), Some(Item::MessagesDropped { count: 2, .. })));
     }
 }

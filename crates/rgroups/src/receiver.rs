@@ -5,11 +5,11 @@ use crate::{Address, Event, Events, Message, Primacy, StateResponder, View, View
 use bytes::Bytes;
 use std::future::Future;
 use std::io;
+use std::panic::{self, AssertUnwindSafe};
 use std::thread;
 
-/// What a [`Receiver`] says of a message that it could not handle; any error becomes it, so `?` works.
-/// A sender that waits with [`SyncLevel::OnDeliver`](crate::SyncLevel) is told that this member failed
-/// ([`SyncOutcome::failed`](crate::SyncOutcome::failed)); nobody else is.
+/// The error of a [`Receiver`] that failed to process a message. Any error converts to it, so `?`
+/// works. Senders learn of it through [`SyncOutcome::failed`](crate::SyncOutcome::failed).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed;
 
@@ -21,6 +21,9 @@ impl<E: std::error::Error> From<E> for Failed {
 
 /// Is called for what happens, one call at a time, in order. A message is consumed when its call
 /// has returned, so a slow receiver slows senders; it may send, and wait for it.
+///
+/// A callback that panics is logged (RG0435), and the receiver is called again for the next event.
+/// Its message is reported to the sender as if the callback had returned [`Failed`].
 pub trait Receiver: Send + 'static {
     /// A message arrived.
     fn message(&mut self, m: Message) -> impl Future<Output = ()> + Send;
@@ -50,6 +53,12 @@ pub trait Receiver: Send + 'static {
     /// is not known ([`Event::TailUnknown`]).
     fn tail_unknown(&mut self, of: Vec<Address>) -> impl Future<Output = ()> + Send {
         let _ = of;
+        async {}
+    }
+
+    /// Reliable messages were dropped at the inbound limit ([`Event::MessagesDropped`]).
+    fn messages_dropped(&mut self, from: Address, count: u64) -> impl Future<Output = ()> + Send {
+        let _ = (from, count);
         async {}
     }
 
@@ -99,36 +108,46 @@ pub trait Receiver: Send + 'static {
 }
 
 /// Calls the receiver until the events end.
-async fn run<R: Receiver>(mut events: Events, mut receiver: R) {
-    while let Some(happening) = events.next_with_states().await {
-        match happening {
-            Happening::State(bytes) => receiver.set_state(bytes).await,
-            Happening::Event(Event::View(v)) => receiver.view(v).await,
-            Happening::Event(Event::Message(m)) => {
-                if receiver.try_message(m).await.is_err() {
-                    events.fail();
-                }
-            }
-            Happening::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
-            Happening::Event(Event::TailUnknown { of }) => receiver.tail_unknown(of).await,
-            Happening::Event(Event::NotSynchronous { view }) => {
-                receiver.not_synchronous(view).await
-            }
-            Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
-            Happening::Event(Event::Suspected { member, by, reason }) => {
-                receiver.suspected(member, by, reason).await;
-            }
-            Happening::Event(Event::Primary { view, primacy }) => {
-                receiver.primary(view, primacy).await;
-            }
-            Happening::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
+fn run<R: Receiver>(mut events: Events, mut receiver: R) {
+    while let Some(happening) = block_on(events.next_with_states()) {
+        let is_message = matches!(happening, Happening::Event(Event::Message(_)));
+        let call = AssertUnwindSafe(|| block_on(dispatch(happening, &mut receiver)));
+        let result = panic::catch_unwind(call).unwrap_or_else(|_| {
+            tracing::error!(code = "RG0435", "a receiver callback panicked");
+            Err(Failed)
+        });
+        if is_message && result.is_err() {
+            events.fail();
         }
     }
+}
+
+async fn dispatch<R: Receiver>(happening: Happening, receiver: &mut R) -> Result<(), Failed> {
+    match happening {
+        Happening::State(bytes) => receiver.set_state(bytes).await,
+        Happening::Event(Event::View(v)) => receiver.view(v).await,
+        Happening::Event(Event::Message(m)) => receiver.try_message(m).await?,
+        Happening::Event(Event::MessagesDropped { from, count }) => {
+            receiver.messages_dropped(from, count).await;
+        }
+        Happening::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
+        Happening::Event(Event::TailUnknown { of }) => receiver.tail_unknown(of).await,
+        Happening::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
+        Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
+        Happening::Event(Event::Suspected { member, by, reason }) => {
+            receiver.suspected(member, by, reason).await;
+        }
+        Happening::Event(Event::Primary { view, primacy }) => {
+            receiver.primary(view, primacy).await;
+        }
+        Happening::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
+    }
+    Ok(())
 }
 
 /// A thread of its own for the receiver, so that it needs no executor.
 pub(crate) fn spawn<R: Receiver>(events: Events, receiver: R) -> io::Result<()> {
     let name = "rgroups receiver".to_owned();
-    thread::Builder::new().name(name).spawn(move || block_on(run(events, receiver)))?;
+    thread::Builder::new().name(name).spawn(move || run(events, receiver))?;
     Ok(())
 }

@@ -136,23 +136,37 @@ fn flags_do_not_hide_that_a_message_was_not_acknowledged() {
     assert_eq!(outcome.missing, [deaf]);
 }
 
+/// Only a stack without flow control lets an rgroups sender exceed the limit.
 #[test]
-fn what_is_dropped_over_the_inbound_limit_is_not_acknowledged_as_delivered() {
-    let config = config(Kind::InProcess);
+fn what_is_dropped_over_the_inbound_limit_is_reported_at_both_ends() {
+    const COUNT: u64 = 400;
+    let config = Config::from_plan(config(Kind::InProcess).plan().clone().without("UFC"));
     let mut a = common::join(&config, "A");
     let builder = Channel::builder(config).name("B").inbound_limit(1_000);
-    let (b, events) = block_on(builder.connect("test")).expect("joins");
+    let (b, mut events) = block_on(builder.connect("test")).expect("joins");
     common::await_view(&mut a, |v| v.members().len() == 2);
-    let text = ObjectValue::Str("x".repeat(900));
-    let m = Message::unicast(b.address(), text).with_flags(Flags::NO_FC);
-    block_on(a.ch.send(m.clone())).expect("accepted");
-    let ch = a.ch.clone();
-    let waiter = std::thread::spawn(move || block_on(ch.send_and_wait(m, Sync::default())));
-    while b.stats().dropped_over_inbound_limit == 0 && !waiter.is_finished() {
+    let (ch, to) = (a.ch.clone(), b.address());
+    for _ in 0..COUNT {
+        block_on(ch.send(Message::unicast(to, vec![0; 50_000]))).expect("accepted");
+    }
+    while b.stats().msgs_received < COUNT {
         std::thread::sleep(Duration::from_millis(5));
     }
-    drop(events);
-    assert_eq!(waiter.join().expect("it ends").expect("sent").failed, [b.address()]);
+    let (mut read, mut dropped) = (0, 0);
+    while read + dropped < COUNT {
+        match next(&mut events, common::PATIENCE).expect("every message is accounted for") {
+            Event::Message(_) => read += 1,
+            Event::MessagesDropped { from, count } if from == ch.address() => dropped += count,
+            _ => {}
+        }
+    }
+    assert!(dropped > 0);
+    let small = Message::unicast(to, ObjectValue::Str("fits".into()));
+    let waiter = std::thread::spawn(move || block_on(ch.send_and_wait(small, Sync::default())));
+    while !waiter.is_finished() {
+        next(&mut events, Duration::from_millis(5));
+    }
+    assert_eq!(waiter.join().expect("it ends").expect("sent").failed, [to]);
 }
 
 #[test]

@@ -319,7 +319,7 @@ fn an_unread_exempt_flood_is_bounded(kind: Kind) {
         let Member { ch, events } = a;
         drop(events);
         for n in 0..600 {
-            let m = Message::multicast(numbered(n, 10_000)).with_flags(Flags::NO_FC);
+            let m = Message::multicast(numbered(n, 10_000)).with_flags(Flags::NO_RELIABILITY);
             block_on(ch.send(m)).expect("sent");
         }
         ch

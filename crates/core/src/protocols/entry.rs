@@ -5,11 +5,13 @@
 //! hands: taking it back is asked of the layers below, and works until flow control admits it
 //! (DECISIONS 11, 12). Without flow control nothing ever waits here.
 
+mod allowance;
 mod lines;
 mod lingering;
 mod rpc;
 mod services;
 
+pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
 use crate::app::{self, StateEnd, StateFailure, SyncRequest};
@@ -17,6 +19,7 @@ use crate::event::Room;
 use crate::protocols::primary::Minority;
 use crate::protocols::reliable::LEAST_COST;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
+use crate::queued::{Filter, Path, Paths};
 use crate::rpc::calls::{Calls, REQUEST};
 use crate::rpc::serving::Serving;
 use crate::size::{LARGEST, too_large};
@@ -29,8 +32,12 @@ use crate::{
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use allowance::Allowance;
 use core::time::Duration;
-use lines::{LineKey, Lines, To, Waiting, held_up_by, key_of, new_first, room, subset};
+use lines::{
+    LineKey, Lines, To, Waiting, covers_earlier, held_up_by, is_queued, key_of, new_first, room,
+    subset, would_overtake,
+};
 use lingering::{LINGER, Lingering};
 
 crate::attributes! {
@@ -49,8 +56,10 @@ pub struct Entry {
     state: State,
     /// What waits for room, by line.
     waiting: Lines,
-    /// Of the next message that has to wait.
+    /// The serial number of the next message.
     serial: u64,
+    backlog: app::Backlog,
+    allowance: Allowance,
     count: u64,
     /// Calls that were not answered yet, with the deadline of each.
     calls: BTreeMap<OpId, Option<Time>>,
@@ -105,7 +114,9 @@ impl Entry {
             config,
             state: State::Joining,
             waiting: BTreeMap::new(),
-            serial: 0,
+            serial: 1,
+            backlog: app::Backlog::default(),
+            allowance: Allowance::default(),
             count: 0,
             calls: BTreeMap::new(),
             remote_calls: Calls::default(),
@@ -138,6 +149,10 @@ impl Entry {
             // Its caller does wait.
             msg.flags -= Flags::RSVP_NB;
         }
+        if msg.sync.is_some() || msg.has(Flags::RSVP) {
+            // Without a sequence number it could neither be repeated nor cover earlier messages.
+            msg.flags -= Flags::NO_RELIABILITY;
+        }
         if let (Some(op), Some(at)) = (send.op, deadline) {
             cx.arm(TimerKey(op.0), at);
         }
@@ -149,10 +164,11 @@ impl Entry {
 
     /// Lets the message down if there is room for it and nothing of its line waits; else it waits.
     fn enter(&mut self, mut msg: Message, try_only: bool, cx: &mut Cx<'_>) {
+        msg.serial = self.next_serial();
         let key = key_of(&msg);
         let bytes = msg.length() as u64;
         let behind = self.waiting.contains_key(&key);
-        let mut room = self.room_for(&msg, self.serial, cx);
+        let mut room = self.room_for(&msg, cx);
         if msg.token.is_some() && outside(cx).is_some() {
             room.line_open = false;
             room.limited_by = awaited(cx);
@@ -166,15 +182,55 @@ impl Entry {
             msg.hints |= Hints::DONT_BLOCK;
         }
         if enters {
-            cx.send_down(msg);
-            return;
+            return self.let_down(msg, false, cx);
         }
-        let serial = self.serial;
-        self.serial += 1;
-        let waiting = Waiting { msg, bytes, serial, first_since: cx.now, reported: false };
+        let waiting = Waiting { msg, bytes, first_since: cx.now, reported: false };
         self.waiting.entry(key).or_default().push_back(waiting);
         self.count += 1;
         self.rearm(cx);
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial - 1
+    }
+
+    /// Passes a message to the layers below. `behind_others`: messages were passed in this step
+    /// that those layers do not know of yet.
+    fn let_down(&mut self, mut msg: Message, behind_others: bool, cx: &mut Cx<'_>) {
+        if !msg.has(Flags::NO_RELIABILITY) {
+            if msg.has(Flags::NO_FC) && !self.may_bypass_credit(&msg, behind_others, cx) {
+                msg.flags -= Flags::NO_FC;
+            }
+            if !msg.has(Flags::NO_FC) && subset(&msg).is_empty() {
+                let dest = msg.dest.as_ref().and_then(Address::uuid);
+                let call = msg.token.as_ref().and_then(SendToken::op);
+                self.allowance.refill(dest, msg.length() as u64, call);
+            }
+        }
+        cx.send_down(msg);
+    }
+
+    /// Whether a reliable message keeps the flag `NO_FC`. It does not if it would break the
+    /// sender's order, escape its own acknowledgement's coverage, or exceed the allowance.
+    fn may_bypass_credit(&mut self, msg: &Message, behind_others: bool, cx: &Cx<'_>) -> bool {
+        let key = key_of(msg);
+        let dest = match key.0 {
+            To::All => None,
+            To::One(member) => Some(member),
+            To::Subset => return false,
+        };
+        let (path, covers) = (Path::of(msg, dest.is_none(), cx), covers_earlier(msg));
+        let earlier =
+            Filter { dest, before: msg.serial, paths: Paths::Only(path), accepted_only: !covers };
+        let overtakes = match path {
+            Path::Ordered => true,
+            Path::OutOfBand if !covers => false,
+            Path::OutOfBand | Path::Regular => behind_others || earlier.matches_below(cx),
+        };
+        let (bytes, window_full) = (msg.length() as u64, self.window_full);
+        let would_wait = || !room(key, bytes, window_full, cx).immediate;
+        !overtakes && self.allowance.take(dest, bytes, would_wait)
     }
 
     /// Why the message cannot be sent at all, if so.
@@ -236,11 +292,16 @@ impl Entry {
         room(key, bytes, self.window_full, cx)
     }
 
-    /// The room of a message that came, or comes, with this serial number.
-    fn room_for(&self, msg: &Message, serial: u64, cx: &Cx<'_>) -> Room {
+    /// Whether this message may go down, and which members hold it up otherwise.
+    fn room_for(&self, msg: &Message, cx: &Cx<'_>) -> Room {
         let mut room = self.room(key_of(msg), msg.length() as u64, cx);
-        if let Some(member) = held_up_by(&self.waiting, msg, serial) {
+        if let Some(member) = held_up_by(&self.waiting, msg) {
             (room.line_open, room.limited_by) = (false, [member].into());
+        } else if would_overtake(&self.waiting, msg, cx) {
+            room.line_open = false;
+            if let Some(Answer::Rest(unsent)) = cx.ask_below(&Query::Unsent) {
+                room.limited_by = unsent.by;
+            }
         }
         room
     }
@@ -249,6 +310,7 @@ impl Entry {
     fn retry(&mut self, cx: &mut Cx<'_>) {
         // Nothing goes down before this layer returns, so what was let down is counted here.
         let (mut bytes, mut messages) = (0u64, 0u64);
+        let mut paths: Vec<Path> = Vec::new();
         let outside = outside(cx).is_some();
         let mut ids = match cx.ask_below(&Query::Syncs) {
             Some(Answer::Syncs(open)) => (MAX_OUTSTANDING as u64).saturating_sub(open),
@@ -262,18 +324,29 @@ impl Entry {
             }
             let mut open = room.line_open;
             // Calls wait for the view to be the primary one; what was accepted while it was goes on.
-            let goes = |w: &Waiting| {
-                (w.op().is_none() || !outside)
-                    && held_up_by(&self.waiting, &w.msg, w.serial).is_none()
-            };
-            while open && ids > 0 && queue.front().is_some_and(goes) {
+            while open
+                && ids > 0
+                && let Some(next) = queue.front()
+                && (next.op().is_none() || !outside)
+                && held_up_by(&self.waiting, &next.msg).is_none()
+            {
+                let path = Path::of(&next.msg, key.0 == To::All, cx);
+                let unseen = paths.iter().any(|earlier| *earlier != path);
+                if (unseen && covers_earlier(&next.msg))
+                    || would_overtake(&self.waiting, &next.msg, cx)
+                {
+                    break;
+                }
+                if !paths.contains(&path) {
+                    paths.push(path);
+                }
                 let Some(w) = queue.pop_front() else { break };
                 self.count -= 1;
                 bytes = bytes.saturating_add(w.bytes);
                 messages += 1;
                 ids -= u64::from(w.msg.sync.is_some() || w.msg.has(Flags::RSVP | Flags::RSVP_NB));
                 open = bytes < room.free_bytes && messages < room.free_messages;
-                cx.send_down(w.msg);
+                self.let_down(w.msg, messages > 1, cx);
                 new_first(&mut queue, cx.now);
             }
             if !queue.is_empty() {
@@ -314,7 +387,7 @@ impl Entry {
             self.count -= 1;
             let why = cause.refusal(|| match outside(cx) {
                 Some(_) => awaited(cx),
-                None => self.room_for(&w.msg, w.serial, cx).limited_by,
+                None => self.room_for(&w.msg, cx).limited_by,
             });
             cx.discard(&mut w.msg, why);
         }
@@ -370,7 +443,7 @@ impl Entry {
         for w in self.waiting.values().filter_map(VecDeque::front).filter(|w| due(w)) {
             let by = match outside(cx) {
                 Some(_) => awaited(cx),
-                None => self.room_for(&w.msg, w.serial, cx).limited_by,
+                None => self.room_for(&w.msg, cx).limited_by,
             };
             cx.tell(AppEvent::Blocked { op: w.op(), by, since: w.first_since });
         }
@@ -431,7 +504,12 @@ impl Protocol for Entry {
         let leaves = room.immediate && cost <= room.credit;
         let may_wait = cost <= room.free_bytes && row.len() as u64 <= room.free_messages;
         let fits = (leaves || may_wait) && cost <= own;
-        if room.line_open && fits { RowFlow::Pass } else { RowFlow::Apart }
+        if !room.line_open || !fits {
+            return RowFlow::Apart;
+        }
+        row.serial = self.next_serial();
+        self.allowance.refill(None, cost, None);
+        RowFlow::Pass
     }
 
     fn on_command(&mut self, cmd: Command, cx: &mut Cx<'_>) {
@@ -451,6 +529,7 @@ impl Protocol for Entry {
                 cx.raise(Dir::Down, Event::AnswerState(answer));
             }
             Command::TakeState(take) => cx.raise(Dir::Down, Event::TakeState(take)),
+            Command::Backlog(backlog) => self.backlog = backlog,
             // The stack turns these into events and receipts itself.
             Command::Connect { .. }
             | Command::Disconnect
@@ -477,6 +556,7 @@ impl Protocol for Entry {
                 }
                 self.remote_calls.install(view, cx);
                 self.serving.install(view);
+                self.allowance.install(view);
                 self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
                 let gone = |(to, _): LineKey, w: &Waiting| {
                     let named = match &to {
@@ -516,12 +596,18 @@ impl Protocol for Entry {
         if key & REQUEST != 0 {
             return self.remote_calls.sent(key, how, cx);
         }
+        self.allowance.call_ended(OpId(key), how.is_ok());
         if let Some(Some(_deadline)) = self.calls.remove(&OpId(key)) {
             cx.disarm(TimerKey(key));
         }
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        // No layer announces that the messages that a synchronous send waits for were numbered.
+        let mut heads = self.waiting.values().filter_map(VecDeque::front);
+        if heads.any(|w| covers_earlier(&w.msg)) {
+            self.retry(cx);
+        }
         let pending = !self.calls.is_empty() || matches!(self.state, State::Lingering(_));
         if pending != self.told_pending {
             self.told_pending = pending;
@@ -531,11 +617,19 @@ impl Protocol for Entry {
     }
 
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        let Query::WaitsAbove(dest) = q else { return None };
-        let to = dest.map_or(To::All, To::One);
-        let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
-        (waits || self.state.is_closed() || self.window_full && to == To::All)
-            .then_some(Answer::Held(true))
+        match q {
+            Query::WaitsAbove(dest) => {
+                let to = dest.map_or(To::All, To::One);
+                let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
+                (waits || self.state.is_closed() || self.window_full && to == To::All)
+                    .then_some(Answer::Held(true))
+            }
+            Query::Queued(filter) => is_queued(&self.waiting, filter).then_some(Answer::Held(true)),
+            Query::Submissions => {
+                Some(Answer::Submissions { next_serial: self.serial, backlog: self.backlog })
+            }
+            _ => None,
+        }
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

@@ -158,6 +158,7 @@ impl Stack {
             | Command::Cancel(_)
             | Command::FetchState(_)
             | Command::Flush { .. }
+            | Command::Backlog(_)
             | Command::AnswerState(_)
             | Command::TakeState(_)
             | Command::Call(_)

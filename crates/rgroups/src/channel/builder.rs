@@ -66,10 +66,14 @@ impl ChannelBuilder {
         self
     }
 
-    /// How many bytes of messages *without flow control* may wait for the reader of [`Events`];
-    /// more are dropped, counted in
-    /// [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit). Messages
-    /// with flow control are never dropped: their senders wait. Default 64 MB.
+    /// Limits the bytes of messages *without flow control* that are queued for the reader of
+    /// [`Events`]. Default 64 MB.
+    ///
+    /// Beyond the limit, unreliable messages are dropped. So are reliable ones of a sender that
+    /// ignores backpressure, which the reader learns from
+    /// [`Event::MessagesDropped`](crate::Event::MessagesDropped). rgroups senders bound their own
+    /// `NO_FC` messages, and up to 16 MB of each are queued regardless of the limit. Drops are counted
+    /// in [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
         self

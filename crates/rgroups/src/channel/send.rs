@@ -71,10 +71,12 @@ impl Channel {
     /// the view it is sent in that stays. For "delivered" see [`Channel::send_and_wait`].
     ///
     /// Regular messages leave in the order of these calls (per destination for unicasts, in one
-    /// line for multicasts). One with [`Flags::NO_FC`], which [`Flags::NO_RELIABILITY`] implies, passes
-    /// those that wait for credit.
+    /// line for multicasts). One with [`Flags::NO_FC`] does not wait for credit, within an allowance of
+    /// 2 MB per destination, but never overtakes a message that was accepted before it. One with
+    /// [`Flags::NO_RELIABILITY`] never waits for credit.
     ///
-    /// With [`Flags::RSVP`] it waits for acknowledgements, as in JGroups, for `RSVP.timeout` at most.
+    /// With [`Flags::RSVP`] it waits for acknowledgements, as in JGroups, for `RSVP.timeout` at most,
+    /// and fails with [`SendError::Unacknowledged`] if a member is missing, failed or left.
     /// A message that was received is sent as one of this member, and without that flag.
     ///
     /// # Cancel safety
@@ -109,9 +111,10 @@ impl Channel {
         }
         match self.submit(line, cost, message).await? {
             SendResult::Refused(r) => Err(refusal(r)),
-            SendResult::Synced(o) if !o.missing.is_empty() || !o.failed.is_empty() => {
-                let by = o.missing.iter().chain(&o.failed).copied().map(Address).collect();
-                Err(SendError::Unacknowledged { by })
+            SendResult::Synced(o) => {
+                let by: Vec<Address> =
+                    [o.missing, o.failed, o.left].into_iter().flatten().map(Address).collect();
+                if by.is_empty() { Ok(()) } else { Err(SendError::Unacknowledged { by }) }
             }
             _ => Ok(()),
         }

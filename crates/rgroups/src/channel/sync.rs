@@ -31,38 +31,52 @@ impl Default for Sync {
     }
 }
 
-/// How a synchronous send ended.
+/// The result of [`Channel::send_and_wait`] or [`Channel::flush`].
+///
+/// Every member that was waited for is in exactly one of `acknowledged`, `not_receiving`, `failed`,
+/// `left` and `missing`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncOutcome {
-    /// Who acknowledged.
+    /// Members that acknowledged the message, and with it all earlier ones that it covers.
     pub acknowledged: Vec<Address>,
-    /// Of those, for whom stability (or the acknowledgement of the reliable layer) stands in:
-    /// members of JGroups that did not answer, as their stack may have no RSVP.
+    /// The subset of `acknowledged` that is known from stability, or from the reliable layer's
+    /// acknowledgement: JGroups members that did not answer because their stack has no RSVP.
     pub by_stability: Vec<Address>,
-    /// Who left the view meanwhile.
+    /// Members that left the view before they acknowledged. They may or may not have the message.
     pub left: Vec<Address>,
-    /// Who did neither.
+    /// Members that had not answered when the wait ended.
     pub missing: Vec<Address>,
-    /// Who received it and said that it could not handle it
-    /// ([`Receiver::try_message`](crate::Receiver::try_message),
-    /// [`Events::fail`](crate::Events::fail)), at level "delivered". They are neither acknowledged
-    /// nor missing.
+    /// Members that dropped or failed to process the message, or an earlier one whose failure no
+    /// outcome has reported yet: a callback returned an error or panicked,
+    /// [`Events::fail`](crate::Events::fail) was called, or the reader was dropped with messages
+    /// unread. Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub failed: Vec<Address>,
+    /// Members that discard all messages because they have dropped their
+    /// [`Events`](crate::Events), as a pure sender does. This is not a failure. Only at
+    /// [`SyncLevel::OnDeliver`] and for a flush.
+    pub not_receiving: Vec<Address>,
     /// Why the wait ended.
     pub end: SyncEnd,
 }
 
 impl SyncOutcome {
-    /// Whether nobody is missing: everybody acknowledged, left, or said that it failed.
+    /// Whether the wait ended with no member missing. Some may have left or failed.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.end == SyncEnd::Complete
     }
 
-    /// Whether everybody acknowledged who did not leave.
+    /// Whether every member that receives messages acknowledged: none is missing, failed or left.
     #[must_use]
     pub fn is_success(&self) -> bool {
+        self.survivors_acknowledged() && self.left.is_empty()
+    }
+
+    /// Like [`is_success`](Self::is_success), but ignores members that left. It is also true if all
+    /// receivers left.
+    #[must_use]
+    pub fn survivors_acknowledged(&self) -> bool {
         self.is_complete() && self.failed.is_empty()
     }
 }
@@ -121,6 +135,7 @@ impl Channel {
                 missing: by.into_iter().map(Address).collect(),
                 by_stability: Vec::new(),
                 failed: Vec::new(),
+                not_receiving: Vec::new(),
                 end: SyncEnd::NotSent,
             }),
             SendResult::Refused(r) => Err(refusal(r)),
@@ -165,6 +180,7 @@ impl From<app::SyncOutcome> for SyncOutcome {
             left: addresses(o.left),
             missing: addresses(o.missing),
             failed: addresses(o.failed),
+            not_receiving: addresses(o.not_receiving),
             end: match o.end {
                 CoreEnd::Complete => SyncEnd::Complete,
                 CoreEnd::TimedOut => SyncEnd::TimedOut,

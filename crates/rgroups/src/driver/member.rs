@@ -20,6 +20,7 @@ use crate::shared::{Blocked, Ended, Shared};
 use crate::state::StateResponder;
 use crate::stats::Stats;
 use crate::{Address, View};
+use rgroups_core::app::Backlog;
 use rgroups_core::map::Keeper;
 use rgroups_core::node::{Node, RawEvent, RawOp};
 use rgroups_core::{
@@ -85,6 +86,7 @@ pub(crate) struct Member {
     complaints: Complaints,
     waits: Waits,
     busy: bool,
+    backlog: Backlog,
     states: States,
     /// What was last made known of the view.
     claim: Option<PrimaryClaim>,
@@ -124,6 +126,7 @@ impl Member {
             patience: Patience::default(),
             complaints: Complaints::default(),
             waits: Waits::default(),
+            backlog: Backlog::default(),
             busy: false,
             states: States::default(),
             claim: None,
@@ -156,6 +159,7 @@ impl Member {
             self.tell(now, ev);
         }
         let taken = self.shared.inbox.take(BYTES_PER_TURN, REQUESTS_PER_TURN);
+        self.report_backlog(now, taken.requests.len(), taken.left);
         for request in taken.requests {
             self.perform(now, request);
         }
@@ -186,9 +190,18 @@ impl Member {
         // After the events, so that the caller finds them cut.
         self.states.reply();
         self.count(now);
-        self.busy = taken.more || !self.back.is_empty();
+        self.busy = taken.left > 0 || !self.back.is_empty();
         self.advance_phase(now);
         !matches!(self.phase, Phase::Over)
+    }
+
+    /// Tells the stack of requests that stay queued beyond this turn, and when they are submitted.
+    fn report_backlog(&mut self, now: Time, taken: usize, left: usize) {
+        if left > 0 || self.backlog.submitted < self.backlog.accepted {
+            let submitted = self.backlog.submitted + taken as u64;
+            self.backlog = Backlog { submitted, accepted: submitted + left as u64 };
+            self.node.submit(now, Command::Backlog(self.backlog));
+        }
     }
 
     fn wait(&mut self, at_most: Option<Duration>) {

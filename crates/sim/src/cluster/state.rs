@@ -181,7 +181,9 @@ impl Member {
         let failing = self.failing;
         if let Some(p) = self.process.as_mut() {
             p.consumed.extend(u.receipt.into_iter().map(|mut c| {
-                c.failed = failing && c.rsvp.is_some();
+                if failing {
+                    c.disposition = rgroups_core::Disposition::Failed;
+                }
                 c
             }));
         }

@@ -296,7 +296,7 @@ fn names_the_right_ones(h: &History, call: &Call<'_>, arrived: Option<Time>) -> 
 fn misnames(h: &History, call: &Call<'_>, views: &[(usize, Arc<View>)]) -> Option<String> {
     let ((_, first), later) = views.split_first()?;
     let (o, own) = (call.outcome, h.id(call.sender));
-    let lists = [&o.acknowledged, &o.failed, &o.left, &o.missing];
+    let lists = [&o.acknowledged, &o.failed, &o.not_receiving, &o.left, &o.missing];
     let named: BTreeSet<Uuid> = lists.into_iter().flatten().copied().collect();
     if named.len() < lists.into_iter().map(Vec::len).sum() {
         return Some("names somebody twice".into());
@@ -377,6 +377,7 @@ mod tests {
             end,
             by_stability: Vec::new(),
             failed: Vec::new(),
+            not_receiving: Vec::new(),
         };
         push(h, A, What::Resolved(m, SendResult::Synced(outcome)));
     }

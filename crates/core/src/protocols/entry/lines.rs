@@ -5,8 +5,9 @@
 use crate::event::Room;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::protocols::stable::who_holds_back;
+use crate::queued::{Filter, Path, Paths};
 use crate::wire::{Address, Flags};
-use crate::{Answer, Cx, Message, OpId, Query, SendToken, Time, Uuid};
+use crate::{Answer, Cx, Message, OpId, Query, SendToken, SyncLevel, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -27,8 +28,6 @@ pub(super) enum To {
 pub(super) struct Waiting {
     pub(super) msg: Message,
     pub(super) bytes: u64,
-    /// Grows with each message that has to wait, in whatever line.
-    pub(super) serial: u64,
     /// Since when it is the first of its line; before that it waits for its turn.
     pub(super) first_since: Time,
     pub(super) reported: bool,
@@ -56,19 +55,61 @@ pub(super) fn key_of(m: &Message) -> LineKey {
 }
 
 /// The member for whom something waits in another line that `m` must not overtake.
-pub(super) fn held_up_by(lines: &Lines, m: &Message, serial: u64) -> Option<Uuid> {
+pub(super) fn held_up_by(lines: &Lines, m: &Message) -> Option<Uuid> {
     let (to, oob) = key_of(m);
     let earlier =
-        |to| lines.get(&(to, oob)).into_iter().flatten().take_while(|w| w.serial < serial);
+        |to| lines.get(&(to, oob)).into_iter().flatten().take_while(|w| w.msg.serial < m.serial);
     match to {
         To::All => None,
         To::One(d) => {
             let named = earlier(To::Subset).any(|w| subset(&w.msg).contains(&d));
             let first = earlier(To::Subset).next().filter(|_| named)?;
-            held_up_by(lines, &first.msg, first.serial).or(Some(d))
+            held_up_by(lines, &first.msg).or(Some(d))
         }
         To::Subset => subset(m).iter().copied().find(|d| earlier(To::One(*d)).next().is_some()),
     }
+}
+
+/// Whether the acknowledgements of `m` stand for all earlier messages too.
+pub(super) fn covers_earlier(m: &Message) -> bool {
+    match &m.sync {
+        Some(sync) => sync.level != SyncLevel::OnReceive,
+        None => m.has(Flags::RSVP),
+    }
+}
+
+/// Whether a message that `filter` selects waits in one of `lines`.
+pub(super) fn is_queued(lines: &Lines, filter: &Filter) -> bool {
+    lines.iter().any(|((to, _), queue)| {
+        let messages = queue.iter().map(|w| &w.msg);
+        match (*to, filter.dest) {
+            (To::All, None) => filter.matches(messages),
+            (To::One(to), Some(dest)) => to == dest && filter.matches(messages),
+            (To::Subset, Some(dest)) => {
+                filter.matches(messages.filter(|m| subset(m).contains(&dest)))
+            }
+            (To::All, Some(_)) | (To::One(_) | To::Subset, None) => false,
+        }
+    })
+}
+
+/// Whether `m` could overtake an earlier message that its acknowledgements have to cover.
+pub(super) fn would_overtake(lines: &Lines, m: &Message, cx: &Cx<'_>) -> bool {
+    #[cfg(feature = "mutants")]
+    if cx.mutant(crate::mutants::Mutant::AckCoversOnePath) {
+        return false;
+    }
+    let has_earlier = |dest: Option<Uuid>| {
+        let paths = Paths::Except(Path::of(m, dest.is_none(), cx));
+        let filter = Filter { dest, before: m.serial, paths, accepted_only: false };
+        is_queued(lines, &filter) || filter.matches_below(cx)
+    };
+    covers_earlier(m)
+        && match key_of(m).0 {
+            To::All => has_earlier(None),
+            To::One(member) => has_earlier(Some(member)),
+            To::Subset => subset(m).iter().any(|member| has_earlier(Some(*member))),
+        }
 }
 
 /// Another message became the first of its line, if any is left: its wait begins.

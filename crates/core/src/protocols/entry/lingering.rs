@@ -97,7 +97,7 @@ impl Entry {
     fn unsent(&self, cx: &Cx<'_>) -> Option<Rest> {
         let below = rest_below(&Query::Unsent, cx);
         let Some(first) = self.waiting.values().flatten().next() else { return below };
-        let by = self.room_for(&first.msg, first.serial, cx).limited_by;
+        let by = self.room_for(&first.msg, cx).limited_by;
         Some(Rest { count: self.count + below.map_or(0, |r| r.count), by })
     }
 }

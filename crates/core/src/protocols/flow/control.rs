@@ -213,6 +213,9 @@ impl Protocol for FlowControl {
                 let by = self.all_blockers(group.local).collect();
                 Some(Answer::Rest(Rest { count: self.waiting_messages, by }))
             }
+            Query::Queued(filter) => {
+                filter.answer(self.lines.get(&filter.dest)?.all().map(|w| &w.msg))
+            }
             Query::Credits(pool) if *pool == self.pool => {
                 let one = |(m, a): (&Uuid, &Account)| self.gauge(*m, a, group.local);
                 Some(Answer::Credits(self.accounts.iter().map(one).collect()))

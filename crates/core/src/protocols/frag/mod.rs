@@ -146,9 +146,10 @@ impl Protocol for Frag2 {
             self.own.insert(id, whole.wire.clone());
         }
         let mut first_token = Some(first_token);
+        let serial = whole.serial;
         for fragment in split::fragments(whole.wire, id, frag_size) {
             self.fragments_sent += 1;
-            let mut fragment = Message::from(fragment);
+            let mut fragment = Message { serial, ..fragment.into() };
             fragment.token = first_token.take();
             cx.send_down(fragment);
         }

@@ -85,6 +85,11 @@ impl Backlog {
         Some(Rest { count: self.messages, by: by(*dest) })
     }
 
+    /// The messages that wait for `dest`, in order.
+    pub(super) fn queued(&self, dest: Option<Uuid>) -> impl Iterator<Item = &Message> {
+        self.lines.get(&dest).into_iter().flat_map(|line| &line.list).map(|w| &w.msg)
+    }
+
     /// Whether no more is to be let down.
     fn is_full(&self) -> bool {
         self.bytes >= MOST_BYTES || self.messages >= MOST_MESSAGES

@@ -6,15 +6,15 @@
 //! consumed ([`inbox`](super::inbox)), and everything before it. If that takes long, the sender is told
 //! that the message is here, so that it does not repeat it.
 
+use super::coverage::Coverage;
 use super::flush_payload::FlushPayload;
 use super::inbox::{Inboxes, Source};
 use super::{HOLDING, ID_MASK, Rsvp, level_of, with_level};
 use crate::batch::Marks;
-use crate::protocols::reliable::sequence_number;
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{self, Body, Flags, Header, ProtId};
 use crate::{
-    Answer, Batch, Consumed, Cx, Message, Pool, Query, RsvpTag, SyncLevel, Time, Uuid, View, tag,
+    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View, tag,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -30,8 +30,11 @@ pub(super) struct Answering {
     early: BTreeSet<(Uuid, i16)>,
     /// Out-of-band messages that wait for what was sent before them.
     ahead: Vec<Ahead>,
-    /// Consumed, but something before it is missing.
+    /// Sources with a consumed message whose answer is due unless an earlier one is missing.
     stalled: BTreeSet<Source>,
+    /// Members that were told of a failure. Later answers to them are sent in order, so that none
+    /// overtakes it.
+    told_of_failure: BTreeSet<Uuid>,
     pub(super) sent: u64,
     /// Of these, that the application could not handle the message.
     failures: u64,
@@ -40,7 +43,7 @@ pub(super) struct Answering {
 #[derive(Debug)]
 struct Ahead {
     source: Source,
-    number: Option<i64>,
+    coverage: Coverage,
     id: i16,
 }
 
@@ -57,17 +60,6 @@ impl Answering {
     }
 }
 
-/// Whether everything of `source` up to `number` has been given to the application.
-pub(super) fn in_order(source: Source, number: Option<i64>, cx: &Cx<'_>) -> bool {
-    let (of, multicast) = source;
-    let Some(number) = number else { return true };
-    let delivered = match cx.ask_below(&Query::DeliveredUpTo { of, multicast }) {
-        Some(Answer::Number(n)) => n.wrapping_sub(number) >= 0,
-        _ => true,
-    };
-    delivered && !matches!(cx.ask_below(&Query::HeldForView(of)), Some(Answer::Held(true)))
-}
-
 fn response(to: Uuid, id: i16) -> wire::Message {
     let header = RsvpHeader { kind: RsvpKind::Response, id };
     wire::Message::unicast(to, Body::Empty)
@@ -82,17 +74,17 @@ impl Rsvp {
         let (src, oob) = (batch.src, batch.oob);
         let source = (src, batch.multicast);
         if !batch.marks().meets(Marks::of(ProtId::RSVP)) {
-            return self.answering.inboxes.enter_all(source, batch.messages_mut());
+            return self.answering.inboxes.enter_all(source, batch.messages_mut(), &self.streams);
         }
         batch.retain(|m| {
             let Some(Header::Rsvp(h)) = m.headers.get(ProtId::RSVP) else {
-                self.answering.inboxes.enter(source, m);
+                self.answering.inboxes.enter(source, m, &self.streams);
                 return true;
             };
             let h = *h;
             match h.kind {
                 RsvpKind::Request => {
-                    self.answering.inboxes.enter(source, m);
+                    self.answering.inboxes.enter(source, m, &self.streams);
                     self.answer_request(source, oob, h.id, m, cx);
                 }
                 RsvpKind::Response => self.acknowledged(src, h.id, cx),
@@ -131,23 +123,23 @@ impl Rsvp {
         cx: &mut Cx<'_>,
     ) {
         let src = source.0;
+        let coverage = self.streams.coverage_of(src, m);
         match self.level_asked(src, wire_id, cx) {
             SyncLevel::OnReceive => {
                 if !self.answering.early.remove(&(src, wire_id)) {
-                    self.acknowledge(src, wire_id, false, cx);
+                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
                 }
             }
             SyncLevel::OnContiguous => {
-                let number = sequence_number(m);
-                if !oob || in_order(source, number, cx) {
-                    self.acknowledge(src, wire_id, false, cx);
+                if !oob && !coverage.spans_streams(m) {
+                    self.acknowledge(src, wire_id, Disposition::Handled, cx);
                 } else {
-                    self.answering.ahead.push(Ahead { source, number, id: wire_id });
+                    self.answering.ahead.push(Ahead { source, coverage, id: wire_id });
                 }
             }
             SyncLevel::OnDeliver => {
                 m.receipt.rsvp = Some(RsvpTag { id: wire_id });
-                self.answering.inboxes.owe(source, wire_id, m, cx.now);
+                self.answering.inboxes.owe(source, wire_id, m.receipt.place, coverage, cx.now);
                 if cx.armed(HOLDING).is_none() {
                     cx.arm(HOLDING, cx.now + self.config.resend_interval / 2);
                 }
@@ -161,7 +153,7 @@ impl Rsvp {
         if !received || !cx.is_member(from) {
             return;
         }
-        self.acknowledge(from, wire_id, false, cx);
+        self.acknowledge(from, wire_id, Disposition::Handled, cx);
         if self.answering.early.len() < MOST_EARLY {
             self.answering.early.insert((from, wire_id));
         }
@@ -169,9 +161,12 @@ impl Rsvp {
 
     /// The application consumed something.
     pub(super) fn consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
-        if let Some(source) = self.answering.inboxes.consumed(what) {
-            self.answer_consumed(source, cx);
-            self.look_at_visits(cx);
+        let Some(source @ (_, multicast)) = self.answering.inboxes.consumed(what) else { return };
+        if multicast {
+            self.flushes.note(what.disposition, cx.group().members());
+        }
+        if self.answering.inboxes.may_be_due(source) {
+            self.answering.stalled.insert(source);
         }
     }
 
@@ -179,9 +174,9 @@ impl Rsvp {
         if !self.answering.inboxes.may_be_due(source) {
             return;
         }
-        let due = self.answering.inboxes.due(source, |n| in_order(source, Some(n), cx));
+        let due = self.answering.inboxes.due(source, |c| self.streams.has_delivered(source, c, cx));
         for owed in due {
-            self.acknowledge(source.0, owed.id, owed.failed, cx);
+            self.acknowledge(source.0, owed.id, owed.disposition, cx);
         }
         match self.answering.inboxes.may_be_due(source) {
             true => self.answering.stalled.insert(source),
@@ -196,8 +191,8 @@ impl Rsvp {
         }
         let ahead = core::mem::take(&mut self.answering.ahead);
         for a in ahead {
-            if in_order(a.source, a.number, cx) {
-                self.acknowledge(a.source.0, a.id, false, cx);
+            if self.streams.has_delivered(a.source, &a.coverage, cx) {
+                self.acknowledge(a.source.0, a.id, Disposition::Handled, cx);
             } else {
                 self.answering.ahead.push(a);
             }
@@ -207,12 +202,18 @@ impl Rsvp {
         }
     }
 
-    fn acknowledge(&mut self, to: Uuid, wire_id: i16, failed: bool, cx: &mut Cx<'_>) {
+    fn acknowledge(&mut self, to: Uuid, wire_id: i16, how: Disposition, cx: &mut Cx<'_>) {
+        let failed = how == Disposition::Failed;
         self.answering.failures += u64::from(failed);
-        // The level is for us to say "failed" in: no request has none, and JGroups never hears it.
-        let said = match failed && (to == cx.local() || tag::is_rgroups(to)) {
-            true => super::without_level(wire_id),
-            false => wire_id,
+        let understands = to == cx.local() || tag::is_rgroups(to);
+        let said = match (how, understands) {
+            (Disposition::Handled, _) | (Disposition::NotReceiving, false) => wire_id,
+            (Disposition::NotReceiving, true) => {
+                with_level(wire_id as u16 & ID_MASK, SyncLevel::OnContiguous)
+            }
+            (Disposition::Failed, true) => super::without_level(wire_id),
+            // JGroups has no negative answer. Its send times out instead.
+            (Disposition::Failed, false) => return,
         };
         if to == cx.local() {
             return self.acknowledged(to, said, cx);
@@ -221,7 +222,13 @@ impl Rsvp {
             return;
         }
         self.answering.sent += 1;
-        cx.send_down(response(to, said).with_flags(Flags::DONT_BUNDLE));
+        let mut answer = response(to, said).with_flags(Flags::DONT_BUNDLE);
+        if self.answering.told_of_failure.contains(&to) {
+            answer.flags -= Flags::OOB;
+        } else if failed {
+            self.answering.told_of_failure.insert(to);
+        }
+        cx.send_down(answer);
     }
 
     /// Whoever has waited for long for an application to consume its message is told that it is
@@ -246,6 +253,7 @@ impl Rsvp {
     pub(super) fn forget_leavers(&mut self, view: &View) {
         let answering = &mut self.answering;
         answering.inboxes.retain(|m| view.contains(m));
+        answering.told_of_failure.retain(|m| view.contains(*m));
         answering.early.retain(|(m, _)| view.contains(*m));
         answering.ahead.retain(|a| view.contains(a.source.0));
         answering.stalled.retain(|(m, _)| view.contains(*m));

@@ -5,16 +5,21 @@
 //! was sent. Nothing is blocked meanwhile. What a member misses of it is asked for at once, as the
 //! numbers show it. The steps are not numbered; the caller repeats them until they are answered.
 //!
+//! A member answers the first step only when every multicast that it had accepted has a sequence
+//! number. With total order that is a number of the sequencer, so the answer names it too.
+//!
 //! A JGroups member cannot be asked. Of its messages those are covered that some member of this
 //! toolkit had received when it was asked, and it counts as done when STABLE says so.
 
 use super::Rsvp;
-use super::answering::in_order;
-use super::flush_payload::{FlushPayload, Step};
-use crate::app::{SyncEnd, SyncOutcome};
+use super::coverage::is_delivered;
+use super::flush_payload::{FlushPayload, Status, Step};
+use super::inbox::Source;
+use crate::app::{Backlog, SyncEnd, SyncOutcome};
+use crate::queued::{Filter, Paths};
 use crate::{
-    Answer, Cx, Digest, Dir, Duration, Event, OpId, Query, SendToken, Time, TimerKey, Uuid, View,
-    tag,
+    Answer, Cx, Digest, Dir, Disposition, Duration, Event, OpId, Query, SendToken, Time, TimerKey,
+    Uuid, View, tag,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -30,11 +35,29 @@ const MOST_VISITS: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
     own: BTreeMap<u64, Flush>,
+    /// First steps that are not answered yet, by caller and number.
+    asks: BTreeMap<(Uuid, u64), Ask>,
     visits: BTreeMap<(Uuid, u64), Visit>,
     last: u64,
+    /// Failures of this member's application since each member joined the view.
+    failures_here: BTreeMap<Uuid, u64>,
+    not_receiving: bool,
+    /// The failure count of each member that the last outcome accounted for.
+    failures_reported: BTreeMap<Uuid, u64>,
 }
 
 impl Flushes {
+    /// Notes what became of consumed multicasts.
+    pub(super) fn note(&mut self, disposition: Disposition, members: &[Uuid]) {
+        match disposition {
+            Disposition::Handled => {}
+            Disposition::NotReceiving => self.not_receiving = true,
+            Disposition::Failed => {
+                members.iter().for_each(|m| *self.failures_here.entry(*m).or_default() += 1);
+            }
+        }
+    }
+
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("flushes", self.last);
         out("pending_flushes", self.own.len() as u64);
@@ -53,7 +76,8 @@ struct Flush {
     target: BTreeMap<Uuid, i64>,
     /// Who has not reached it.
     awaited: Vec<Uuid>,
-    acknowledged: Vec<Uuid>,
+    /// Who has, and with which status.
+    reached: Vec<(Uuid, Status)>,
     by_stability: Vec<Uuid>,
     left: Vec<Uuid>,
     repeat_at: Time,
@@ -73,19 +97,43 @@ impl Flush {
     }
 }
 
-/// What a caller wants to be reached here.
-#[derive(Debug)]
-struct Visit {
-    left: Vec<(Uuid, Progress)>,
+/// What the answer to a first step waits for.
+#[derive(Clone, Copy, Debug)]
+enum Ask {
+    /// The end of the turn, by which the driver has reported its backlog.
+    Received,
+    /// The driver to have submitted so many requests.
+    Submitting(u64),
+    /// The accepted multicasts below this serial number to have sequence numbers.
+    Numbering(u64),
 }
 
-/// How far one sender's messages are.
-#[derive(Clone, Copy, Debug)]
-enum Progress {
-    /// This number was not given to the application.
-    Missing(i64),
-    /// It was, and the application is done when it has consumed up to this place.
-    Given(u32),
+/// What the answer to a second step waits for.
+#[derive(Debug)]
+enum Visit {
+    /// These positions to be passed to the application.
+    Receiving(Vec<(Uuid, i64)>),
+    /// The application to have consumed up to these places.
+    Consuming(Vec<(Source, u32)>),
+}
+
+/// Inserts the entry of a caller's flush, in place of that caller's oldest if it has too many.
+fn insert_bounded<T>(map: &mut BTreeMap<(Uuid, u64), T>, key: (Uuid, u64), value: T) {
+    let mut of_caller = map.range((key.0, 0)..=(key.0, u64::MAX)).map(|(key, _)| *key);
+    if of_caller.clone().count() >= MOST_VISITS
+        && let Some(oldest) = of_caller.next()
+    {
+        map.remove(&oldest);
+    }
+    map.insert(key, value);
+}
+
+/// The next serial number, and the driver's backlog.
+fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
+    match cx.ask_above(&Query::Submissions) {
+        Some(Answer::Submissions { next_serial, backlog }) => (next_serial, backlog),
+        _ => (0, Backlog::default()),
+    }
 }
 
 impl Rsvp {
@@ -94,32 +142,66 @@ impl Rsvp {
         self.flushes.last += 1;
         let number = self.flushes.last;
         let local = cx.local();
-        let others = || cx.group().members().iter().copied().filter(|m| *m != local);
-        let unasked: Vec<Uuid> = others().filter(|m| tag::flushes(*m)).collect();
         let awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let sent = self.what_was_sent(cx);
-        let mut flush = Flush {
+        let unasked = awaited.iter().copied().filter(|m| *m == local || tag::flushes(*m)).collect();
+        self.flushes.asks.insert((local, number), Ask::Numbering(submissions(cx).0));
+        let flush = Flush {
             op,
             token: cx.app_token(op),
             until,
             unasked,
             target: BTreeMap::new(),
             awaited,
-            acknowledged: Vec::new(),
+            reached: Vec::new(),
             by_stability: Vec::new(),
             left: Vec::new(),
             repeat_at: cx.now,
         };
-        flush.raise(&sent, cx.group().view.as_deref());
         self.flushes.own.insert(number, flush);
         self.flush_on(cx);
     }
 
-    /// What this member has multicast, and what it has received of those that cannot be asked.
-    fn what_was_sent(&self, cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
+    /// Answers the first steps for which all earlier multicasts have their sequence numbers.
+    pub(super) fn answer_asks(&mut self, cx: &mut Cx<'_>) {
+        if self.flushes.asks.is_empty() {
+            return;
+        }
+        let (next_serial, backlog) = submissions(cx);
+        let is_ready = |_: &(Uuid, u64), ask: &mut Ask| loop {
+            *ask = match *ask {
+                Ask::Received => Ask::Submitting(backlog.accepted),
+                Ask::Submitting(count) if backlog.submitted < count => return false,
+                Ask::Submitting(_) => Ask::Numbering(next_serial),
+                Ask::Numbering(before) => {
+                    let earlier =
+                        Filter { dest: None, before, paths: Paths::All, accepted_only: true };
+                    let above = cx.ask_above(&Query::Queued(earlier)).is_some();
+                    return !above && !earlier.matches_below(cx);
+                }
+            };
+        };
+        let ready: Vec<_> = self.flushes.asks.extract_if(.., is_ready).collect();
+        for ((caller, number), _) in ready {
+            let sent = Self::what_was_sent(cx);
+            match caller == cx.local() {
+                true => self.heard_sent(number, caller, &sent, cx),
+                false => {
+                    cx.send_down(FlushPayload { number, step: Step::Sent(sent) }.message(caller))
+                }
+            }
+        }
+    }
+
+    /// The last sequence number of this member, of the sequencer, and of each member that cannot be
+    /// asked.
+    fn what_was_sent(cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
         let Some(Answer::Digest(digest)) = cx.ask_below(&Query::Digest) else { return Vec::new() };
-        let local = cx.local();
-        let told = |(m, _): &(Uuid, _)| *m == local || !tag::flushes(*m);
+        let sequencer = match cx.ask_below(&Query::Sequencer) {
+            Some(Answer::Members(sequencer)) => sequencer.first().copied(),
+            _ => None,
+        };
+        let told =
+            |(m, _): &(Uuid, _)| *m == cx.local() || Some(*m) == sequencer || !tag::flushes(*m);
         digest.iter().filter(told).map(|(m, pair)| (m, pair.received)).collect()
     }
 
@@ -167,20 +249,20 @@ impl Rsvp {
         }
         let number = payload.number;
         match payload.step {
-            Step::Ask => {
-                let step = Step::Sent(self.what_was_sent(cx));
-                cx.send_down(FlushPayload { number, step }.message(from));
-            }
-            Step::Sent(list) => {
-                let Some(flush) = self.flushes.own.get_mut(&number) else { return };
-                let Some(at) = flush.unasked.iter().position(|m| *m == from) else { return };
-                flush.unasked.remove(at);
-                flush.raise(&list, cx.group().view.as_deref());
-                self.asked_all(number, cx);
-            }
+            Step::Ask if self.flushes.asks.contains_key(&(from, number)) => {}
+            Step::Ask => insert_bounded(&mut self.flushes.asks, (from, number), Ask::Received),
+            Step::Sent(list) => self.heard_sent(number, from, &list, cx),
             Step::Reach(list) => self.visit(from, number, list, cx),
-            Step::Reached => self.reached(number, from, false, cx),
+            Step::Reached(status) => self.reached(number, from, Some(status), cx),
         }
+    }
+
+    fn heard_sent(&mut self, number: u64, from: Uuid, list: &[(Uuid, i64)], cx: &mut Cx<'_>) {
+        let Some(flush) = self.flushes.own.get_mut(&number) else { return };
+        let Some(at) = flush.unasked.iter().position(|m| *m == from) else { return };
+        flush.unasked.remove(at);
+        flush.raise(list, cx.group().view.as_deref());
+        self.asked_all(number, cx);
     }
 
     /// If everybody was asked, the next step follows at once.
@@ -201,66 +283,59 @@ impl Rsvp {
             let sent: Digest = pairs
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
-            let left = sent.iter().map(|(m, p)| (m, Progress::Missing(p.received))).collect();
-            let of_caller = self.flushes.visits.range((caller, 0)..=(caller, u64::MAX));
-            if of_caller.clone().count() >= MOST_VISITS {
-                let oldest = of_caller.map(|(key, _)| *key).next();
-                oldest.map(|key| self.flushes.visits.remove(&key));
-            }
-            self.flushes.visits.insert(key, Visit { left });
+            let positions = sent.iter().map(|(m, p)| (m, p.received)).collect();
+            insert_bounded(&mut self.flushes.visits, key, Visit::Receiving(positions));
             cx.raise(Dir::Down, Event::SentSoFar(sent));
         }
-        self.look_at_visits(cx);
     }
 
-    /// Something was delivered or consumed: callers may be told.
+    /// At the end of a turn: answers the second steps whose messages are delivered and consumed.
     pub(super) fn look_at_visits(&mut self, cx: &mut Cx<'_>) {
         if self.flushes.visits.is_empty() {
             return;
         }
         let local = cx.local();
-        let mut done = Vec::new();
-        for ((caller, number), visit) in &mut self.flushes.visits {
-            let inboxes = &mut self.answering.inboxes;
-            visit.left.retain_mut(|(sender, progress)| {
-                let source = (*sender, true);
-                if let Progress::Missing(n) = *progress {
-                    if !in_order(source, Some(n), cx) {
-                        return true;
-                    }
+        let inboxes = &mut self.answering.inboxes;
+        let is_done = |(caller, _): &(Uuid, u64), visit: &mut Visit| loop {
+            match visit {
+                Visit::Receiving(positions) => {
+                    positions.retain(|(m, n)| !is_delivered((*m, true), *n, cx));
                     // The caller may be the reader of its own events: its queue is enough.
-                    *progress = match *caller == local {
-                        true => return false,
-                        false => Progress::Given(inboxes.end_stretch(source)),
-                    };
+                    if !positions.is_empty() || *caller == local {
+                        return positions.is_empty();
+                    }
+                    // Ordered messages are counted under their authors, not under the sequencer.
+                    *visit = Visit::Consuming(inboxes.end_multicast_stretches());
                 }
-                match *progress {
-                    Progress::Missing(_) => true,
-                    Progress::Given(place) => !inboxes.is_consumed(source, place),
+                Visit::Consuming(places) => {
+                    places.retain(|(source, place)| !inboxes.is_consumed(*source, *place));
+                    return places.is_empty();
                 }
-            });
-            if visit.left.is_empty() {
-                done.push((*caller, *number));
             }
-        }
-        for (caller, number) in done {
-            self.flushes.visits.remove(&(caller, number));
+        };
+        let done: Vec<_> = self.flushes.visits.extract_if(.., is_done).collect();
+        for ((caller, number), _) in done {
+            let status = Status {
+                failures: self.flushes.failures_here.get(&caller).copied().unwrap_or(0),
+                not_receiving: self.flushes.not_receiving && caller != local,
+            };
             match caller == local {
-                true => self.reached(number, local, false, cx),
+                true => self.reached(number, local, Some(status), cx),
                 false => {
-                    let payload = FlushPayload { number, step: Step::Reached };
+                    let payload = FlushPayload { number, step: Step::Reached(status) };
                     cx.send_down(payload.message(caller));
                 }
             }
         }
     }
 
-    fn reached(&mut self, number: u64, by: Uuid, by_stability: bool, cx: &mut Cx<'_>) {
+    /// `by` has reached the target. Without a `status`, that is known from stability.
+    fn reached(&mut self, number: u64, by: Uuid, status: Option<Status>, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
         let Some(at) = flush.awaited.iter().position(|m| *m == by) else { return };
         flush.awaited.remove(at);
-        flush.acknowledged.push(by);
-        if by_stability {
+        flush.reached.push((by, status.unwrap_or_default()));
+        if status.is_none() {
             flush.by_stability.push(by);
         }
         if flush.awaited.is_empty() {
@@ -280,31 +355,38 @@ impl Rsvp {
             }
         }
         for (number, member) in reached {
-            self.reached(number, member, true, cx);
+            self.reached(number, member, None, cx);
         }
     }
 
     /// Members that left are not awaited, and nothing of them is.
     pub(super) fn flush_in(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.visits.retain(|(caller, _), _| view.contains(*caller));
+        self.flushes.asks.retain(|(caller, _), _| view.contains(*caller));
+        self.flushes.failures_here.retain(|m, _| view.contains(*m));
+        self.flushes.failures_reported.retain(|m, _| view.contains(*m));
         for visit in self.flushes.visits.values_mut() {
-            visit.left.retain(|(m, _)| view.contains(*m));
+            if let Visit::Receiving(positions) = visit {
+                positions.retain(|(m, _)| view.contains(*m));
+            }
         }
+        // A member that a merge brings back has skipped what was sent while it was away.
+        let local = cx.local();
+        let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
             let Some(flush) = self.flushes.own.get_mut(&number) else { continue };
-            let gone = flush.awaited.iter().copied().filter(|m| !view.contains(*m));
+            let gone = flush.awaited.iter().copied().filter(|m| !stays(m));
             flush.left.extend(gone.collect::<Vec<_>>());
-            flush.awaited.retain(|m| view.contains(*m));
+            flush.awaited.retain(stays);
             flush.target.retain(|m, _| view.contains(*m));
             let asked_before = flush.unasked.is_empty();
-            flush.unasked.retain(|m| view.contains(*m));
+            flush.unasked.retain(stays);
             if flush.awaited.is_empty() {
                 self.end_flush(number, SyncEnd::Complete, cx);
             } else if !asked_before {
                 self.asked_all(number, cx);
             }
         }
-        self.look_at_visits(cx);
     }
 
     /// The caller gave up, if `op` is a flush.
@@ -318,23 +400,39 @@ impl Rsvp {
         for number in self.flushes.own.keys().copied().collect::<Vec<_>>() {
             self.end_flush(number, SyncEnd::Closed, cx);
         }
+        self.flushes.asks.clear();
         self.flushes.visits.clear();
     }
 
     fn end_flush(&mut self, number: u64, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.remove(&number) else { return };
+        self.flushes.asks.remove(&(cx.local(), number));
         self.flushes.visits.remove(&(cx.local(), number));
         if self.flushes.own.is_empty() {
             cx.disarm(FLUSH);
         }
-        let outcome = SyncOutcome {
-            acknowledged: flush.acknowledged,
+        let mut outcome = SyncOutcome {
+            acknowledged: Vec::new(),
             left: flush.left,
             failed: Vec::new(),
+            not_receiving: Vec::new(),
             by_stability: flush.by_stability,
             missing: flush.awaited,
             end,
         };
+        for (member, status) in flush.reached {
+            let reported = self.flushes.failures_reported.get(&member).copied().unwrap_or(0);
+            let failed = status.failures > 0 && status.failures != reported;
+            if status.failures != reported && end != SyncEnd::Abandoned && cx.is_member(member) {
+                self.flushes.failures_reported.insert(member, status.failures);
+            }
+            let list = match (failed, status.not_receiving) {
+                (true, _) => &mut outcome.failed,
+                (false, true) => &mut outcome.not_receiving,
+                (false, false) => &mut outcome.acknowledged,
+            };
+            list.push(member);
+        }
         cx.resolve_sync(flush.token, outcome);
     }
 }

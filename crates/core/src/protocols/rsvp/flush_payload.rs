@@ -23,8 +23,17 @@ pub(super) enum Step {
     Sent(Vec<(Uuid, i64)>),
     /// Tell me when you have delivered all of this.
     Reach(Vec<(Uuid, i64)>),
-    /// I have.
-    Reached,
+    /// I have consumed it.
+    Reached(Status),
+}
+
+/// What a member has done with the multicasts that it consumed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Status {
+    /// How often it has failed to process some since the caller joined its view.
+    pub(super) failures: u64,
+    /// It discards them because it has chosen not to receive.
+    pub(super) not_receiving: bool,
 }
 
 /// A step, and the flush that it belongs to, by the number of its caller.
@@ -55,7 +64,7 @@ impl Encode for FlushPayload {
             Step::Ask => (1, &[]),
             Step::Sent(list) => (2, list),
             Step::Reach(list) => (3, list),
-            Step::Reached => (4, &[]),
+            Step::Reached(_) => (4, &[]),
         };
         w.u8(VERSION);
         w.u8(kind);
@@ -66,6 +75,12 @@ impl Encode for FlushPayload {
         for (member, number) in list {
             member.encode(w);
             w.i64(*number);
+        }
+        if let Step::Reached(status) = &self.step
+            && *status != Status::default()
+        {
+            w.i64(status.failures as i64);
+            w.bool(status.not_receiving);
         }
     }
 }
@@ -89,7 +104,11 @@ impl Decode for FlushPayload {
             1 => Step::Ask,
             2 => Step::Sent(list),
             3 => Step::Reach(list),
-            4 => Step::Reached,
+            4 if r.remaining() == 0 => Step::Reached(Status::default()),
+            4 => Step::Reached(Status {
+                failures: r.i64("failures")? as u64,
+                not_receiving: r.bool("not receiving")?,
+            }),
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
         Ok(Self { number, step })
@@ -113,6 +132,18 @@ mod tests {
         bytes.extend(3u64.to_be_bytes());
         assert_eq!(reach.to_bytes()[..], bytes[..]);
         assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reach));
+    }
+
+    #[test]
+    fn a_status_follows_the_last_step_unless_it_is_the_default() {
+        let reached = |status| FlushPayload { number: 5, step: Step::Reached(status) };
+        let plain = [1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0];
+        let failed = [&plain[..], &[0, 0, 0, 0, 0, 0, 0, 2, 1]].concat();
+        let status = Status { failures: 2, not_receiving: true };
+        for (status, bytes) in [(Status::default(), plain.to_vec()), (status, failed)] {
+            assert_eq!(reached(status).to_bytes()[..], bytes[..]);
+            assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reached(status)));
+        }
     }
 
     #[test]

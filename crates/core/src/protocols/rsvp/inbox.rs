@@ -7,8 +7,8 @@
 //! overtakes others (out of band) ends its stretch as well, and what comes later with a lower number
 //! is counted there.
 
-use crate::protocols::reliable::sequence_number;
-use crate::{Consumed, Message, Time, Uuid};
+use super::coverage::{Coverage, Streams};
+use crate::{Consumed, Disposition, Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -22,8 +22,8 @@ const MOST: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owed {
     pub(super) id: i16,
-    /// The application could not handle it.
-    pub(super) failed: bool,
+    /// What became of the messages that it covers and no earlier answer did; set when it is due.
+    pub(super) disposition: Disposition,
     since: Time,
     /// Its sender was told that the message is here and waits for the application.
     told: bool,
@@ -41,49 +41,58 @@ struct Stretch {
     /// What receipts name it by.
     place: u32,
     unconsumed: u64,
+    /// The worst disposition of its consumed messages.
+    disposition: Disposition,
     owed: Vec<Owed>,
-    end: End,
-}
-
-/// How far a stretch goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// It goes on.
-    Open,
-    /// It ended with a message without number (to this member itself).
-    Closed,
-    /// It ended with this number: lower ones that come late belong here too.
-    At(i64),
+    /// Whether the next message may be counted here whatever its number.
+    open: bool,
+    /// Messages that are counted here if they arrive late. Includes that of earlier stretches.
+    coverage: Coverage,
 }
 
 impl Stretch {
-    fn takes(&self, number: Option<i64>) -> bool {
-        match (self.end, number) {
-            (End::Open, _) => true,
-            (End::At(end), Some(n)) => end.wrapping_sub(n) > 0,
-            (End::At(_), None) | (End::Closed, _) => false,
-        }
+    /// Whether it ended for a flush, and so owes nothing, and is consumed.
+    fn is_over(&self) -> bool {
+        !self.open && self.unconsumed == 0 && self.owed.is_empty()
+    }
+}
+
+/// Removes leading stretches that are over. The next answer reports their failures.
+fn remove_finished(stretches: &mut VecDeque<Stretch>) {
+    while stretches.len() > 1 && stretches[0].is_over() {
+        stretches[1].disposition = stretches[1].disposition.max(stretches[0].disposition);
+        stretches.pop_front();
     }
 }
 
 impl Inboxes {
     fn open(last_place: &mut u32) -> Stretch {
         *last_place = last_place.checked_add(1).unwrap_or(1);
-        Stretch { place: *last_place, unconsumed: 0, owed: Vec::new(), end: End::Open }
+        Stretch {
+            place: *last_place,
+            unconsumed: 0,
+            disposition: Disposition::Handled,
+            owed: Vec::new(),
+            open: true,
+            coverage: Coverage::default(),
+        }
     }
 
     /// `messages` go up to the application.
-    pub(super) fn enter_all(&mut self, source: Source, messages: &mut [Message]) {
+    pub(super) fn enter_all(
+        &mut self,
+        source: Source,
+        messages: &mut [Message],
+        streams: &Streams,
+    ) {
         let last = &mut self.last_place;
         let stretches = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
-        if let ([only], _) = stretches.as_mut_slices()
-            && only.end == End::Open
-        {
+        if let ([only], []) = stretches.as_mut_slices() {
             only.unconsumed += messages.len() as u64;
             messages.iter_mut().for_each(|m| m.receipt.place = only.place);
             return;
         }
-        messages.iter_mut().for_each(|m| Self::enter_one(stretches, m));
+        messages.iter_mut().for_each(|m| Self::enter_one(stretches, m, streams));
     }
 
     /// As [`Inboxes::enter_all`], of `n` messages. Where they count; `None`: not all in one place, and
@@ -92,7 +101,7 @@ impl Inboxes {
         let last = &mut self.last_place;
         let stretches = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
         match stretches.as_mut_slices() {
-            ([only], _) if only.end == End::Open => {
+            ([only], []) => {
                 only.unconsumed += n as u64;
                 Some(only.place)
             }
@@ -101,35 +110,48 @@ impl Inboxes {
     }
 
     /// `m` goes up to the application.
-    pub(super) fn enter(&mut self, source: Source, m: &mut Message) {
-        self.enter_all(source, core::slice::from_mut(m));
+    pub(super) fn enter(&mut self, source: Source, m: &mut Message, streams: &Streams) {
+        self.enter_all(source, core::slice::from_mut(m), streams);
     }
 
-    fn enter_one(stretches: &mut VecDeque<Stretch>, m: &mut Message) {
-        let number = if stretches.len() > 1 { sequence_number(m) } else { None };
-        // Numbers at which stretches end ascend, so the search ends at the first that is too low.
-        let mut at = stretches.len() - 1;
-        for (i, s) in stretches.iter().enumerate().rev().skip(1) {
-            match s.end {
-                End::At(_) if s.takes(number) => at = i,
-                End::At(_) => break,
-                End::Open | End::Closed => {}
-            }
-        }
+    fn enter_one(stretches: &mut VecDeque<Stretch>, m: &mut Message, streams: &Streams) {
+        // Coverage only grows, so the search ends at the first stretch that does not include `m`.
+        let closed = stretches.iter().rev().skip(1);
+        let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
+        let at = stretches.len() - 1 - late_by;
         stretches[at].unconsumed += 1;
         m.receipt.place = stretches[at].place;
     }
 
-    /// The message `m`, which has entered, is to be answered when it is consumed.
-    pub(super) fn owe(&mut self, source: Source, id: i16, m: &Message, now: Time) {
+    /// Answers `id` when the message that was counted at `place`, and all that `coverage` names, is
+    /// consumed.
+    pub(super) fn owe(
+        &mut self,
+        source: Source,
+        id: i16,
+        place: u32,
+        coverage: Coverage,
+        now: Time,
+    ) {
         let Some(stretches) = self.of.get_mut(&source) else { return };
-        let room = stretches.len() < MOST;
-        let place = m.receipt.place;
-        let Some(stretch) = stretches.iter_mut().rev().find(|s| s.place == place) else { return };
-        stretch.owed.push(Owed { id, failed: false, since: now, told: false });
-        if stretch.end == End::Open && room {
-            stretch.end = sequence_number(m).map_or(End::Closed, End::At);
-            stretches.push_back(Self::open(&mut self.last_place));
+        let Some(at) = stretches.iter().rposition(|s| s.place == place) else { return };
+        let owed = Owed { id, disposition: Disposition::Handled, since: now, told: false };
+        stretches[at].owed.push(owed);
+        if !coverage.is_empty() {
+            stretches.range_mut(at..).for_each(|s| s.coverage.extend(coverage));
+        }
+        if stretches[at].open {
+            Self::close_last(stretches, &mut self.last_place);
+        }
+    }
+
+    fn close_last(stretches: &mut VecDeque<Stretch>, last_place: &mut u32) {
+        if stretches.len() < MOST
+            && let Some(last) = stretches.back_mut()
+        {
+            last.open = false;
+            let next = Stretch { coverage: last.coverage, ..Self::open(last_place) };
+            stretches.push_back(next);
         }
     }
 
@@ -163,32 +185,25 @@ impl Inboxes {
                 continue;
             };
             stretch.unconsumed = stretch.unconsumed.saturating_sub(u64::from(what.messages));
-            let named = |o: &&mut Owed| what.rsvp.is_some_and(|tag| tag.id == o.id);
-            if let (true, Some(owed)) = (what.failed, stretch.owed.iter_mut().find(named)) {
-                owed.failed = true;
-            }
-            // Stretches that ended for a flush owe nothing.
-            let over = |s: &Stretch| s.unconsumed == 0 && s.owed.is_empty() && s.end == End::Closed;
-            while stretches.front().is_some_and(over) {
-                stretches.pop_front();
-            }
+            stretch.disposition = stretch.disposition.max(what.disposition);
+            remove_finished(stretches);
             return Some(source);
         }
         None
     }
 
-    /// A new stretch begins. The place of the one that ended: when it is consumed, everything that
-    /// was given of `source` so far is.
-    pub(super) fn end_stretch(&mut self, source: Source) -> u32 {
-        let Some(stretches) = self.of.get_mut(&source) else { return 0 };
-        let room = stretches.len() < MOST;
-        let Some(last) = stretches.back_mut() else { return 0 };
-        let place = last.place;
-        if room && last.unconsumed > 0 {
-            last.end = End::Closed;
-            stretches.push_back(Self::open(&mut self.last_place));
+    /// Ends the current stretch of every sender with unconsumed multicasts, and returns the place
+    /// up to which each has to be consumed.
+    pub(super) fn end_multicast_stretches(&mut self) -> Vec<(Source, u32)> {
+        let mut places = Vec::new();
+        for (source, stretches) in self.of.iter_mut().filter(|((_, multicast), _)| *multicast) {
+            let Some(last) = stretches.iter().rfind(|s| s.unconsumed > 0) else { continue };
+            places.push((*source, last.place));
+            if last.open {
+                Self::close_last(stretches, &mut self.last_place);
+            }
         }
-        place
+        places
     }
 
     /// Whether nothing up to the stretch of this place is unconsumed.
@@ -205,28 +220,28 @@ impl Inboxes {
         first.is_some_and(|s| s.unconsumed == 0 && !s.owed.is_empty())
     }
 
-    /// The answers that are due; `in_order` says whether everything up to a number has been given to
-    /// the application.
-    pub(super) fn due(&mut self, source: Source, in_order: impl Fn(i64) -> bool) -> Vec<Owed> {
+    /// Removes and returns the answers that are due. `is_delivered` says whether all covered
+    /// messages have been passed to the application.
+    pub(super) fn due(
+        &mut self,
+        source: Source,
+        is_delivered: impl Fn(&Coverage) -> bool,
+    ) -> Vec<Owed> {
         let mut due = Vec::new();
         let Some(stretches) = self.of.get_mut(&source) else { return due };
         while let Some(first) = stretches.front_mut() {
-            let complete = match first.end {
-                End::Open | End::Closed => true,
-                End::At(n) => in_order(n),
-            };
-            if first.unconsumed > 0 || first.owed.is_empty() || !complete {
+            if first.unconsumed > 0 || first.owed.is_empty() || !is_delivered(&first.coverage) {
                 break;
             }
-            due.append(&mut first.owed);
-            if first.end == End::Open {
-                break;
-            }
-            stretches.pop_front();
-            let over = |s: &Stretch| s.unconsumed == 0 && s.owed.is_empty() && s.end == End::Closed;
-            while stretches.front().is_some_and(over) {
-                stretches.pop_front();
-            }
+            let disposition = core::mem::take(&mut first.disposition);
+            due.extend(first.owed.drain(..).map(|owed| Owed { disposition, ..owed }));
+            remove_finished(stretches);
+        }
+        // Sequence numbers start again with a new connection.
+        if let ([only], []) = stretches.as_mut_slices()
+            && only.owed.is_empty()
+        {
+            only.coverage = Coverage::default();
         }
         due
     }
@@ -250,10 +265,12 @@ mod tests {
         let header = Header::NakAck(NakAckHeader::Msg(number));
         let m = wire::Message::multicast(Body::Empty).with_header(ProtId::NAKACK2, header);
         let mut m = Message::from(m);
-        inboxes.enter(ALL, &mut m);
+        let streams = Streams::default();
+        inboxes.enter(ALL, &mut m, &streams);
         if asks {
             m.receipt.rsvp = Some(RsvpTag { id: number as i16 });
-            inboxes.owe(ALL, number as i16, &m, Time::ZERO);
+            let coverage = streams.coverage_of(ALL.0, &m);
+            inboxes.owe(ALL, number as i16, m.receipt.place, coverage, Time::ZERO);
         }
         Consumed::one(ALL.0, m.receipt)
     }
@@ -293,10 +310,11 @@ mod tests {
         let mut inboxes = Inboxes::default();
         let first = give(&mut inboxes, 1, false);
         let mut second = give(&mut inboxes, 2, true);
-        second.failed = true;
+        second.disposition = Disposition::Failed;
         inboxes.consumed(&second);
         inboxes.consumed(&first);
-        let due: Vec<_> = inboxes.due(ALL, |_| true).iter().map(|o| (o.id, o.failed)).collect();
-        assert_eq!(due, [(2, true)]);
+        let due: Vec<_> =
+            inboxes.due(ALL, |_| true).iter().map(|o| (o.id, o.disposition)).collect();
+        assert_eq!(due, [(2, Disposition::Failed)]);
     }
 }

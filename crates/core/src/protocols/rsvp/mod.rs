@@ -10,6 +10,7 @@
 //! has sent.
 
 mod answering;
+mod coverage;
 mod flush;
 mod flush_payload;
 mod inbox;
@@ -27,6 +28,7 @@ use crate::{
 use alloc::collections::{BTreeMap, BTreeSet};
 use answering::Answering;
 use core::time::Duration;
+use coverage::Streams;
 use flush::{FLUSH, Flushes};
 use waiting::{Counters, Sync};
 
@@ -67,6 +69,9 @@ pub struct Rsvp {
     answerers: BTreeSet<Uuid>,
     /// That a member may have none was said.
     warned: bool,
+    /// Members whose failure no caller has seen. The next outcome reports it.
+    unreported_failures: BTreeSet<Uuid>,
+    streams: Streams,
     answering: Answering,
     flushes: Flushes,
     counters: Counters,
@@ -84,6 +89,8 @@ impl Rsvp {
             next_key: 0,
             answerers: BTreeSet::new(),
             warned: false,
+            unreported_failures: BTreeSet::new(),
+            streams: Streams::default(),
             answering: Answering::default(),
             flushes: Flushes::default(),
             counters: Counters::default(),
@@ -117,6 +124,7 @@ impl Protocol for Rsvp {
     }
 
     fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
+        self.streams.note_sent(msg);
         let asked = msg.sync.take().map(|s| *s).or_else(|| self.flagged(msg, cx.now));
         match asked {
             Some(request) => self.begin(msg, request, cx),
@@ -160,6 +168,7 @@ impl Protocol for Rsvp {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::View(view)) => {
+                self.streams.install(view);
                 self.forget_leavers(view);
                 self.install(view, cx);
                 self.flush_in(view, cx);
@@ -208,6 +217,7 @@ impl Protocol for Rsvp {
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.answer_what_is_in_order(cx);
+        self.answer_asks(cx);
         self.look_at_visits(cx);
     }
 

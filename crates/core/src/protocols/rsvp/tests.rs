@@ -271,7 +271,7 @@ fn an_acknowledgement_of_another_id_or_stranger_completes_nothing() {
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.step();
     let right = with_level(0, SyncLevel::OnDeliver);
-    let wrong = with_level(0, SyncLevel::OnContiguous);
+    let wrong = with_level(0, SyncLevel::OnReceive);
     let ack = |from: Uuid, id: i16| {
         let header = RsvpHeader { kind: RsvpKind::Response, id };
         let mut m = wire::Message::unicast(tagged(1), Body::Empty)
@@ -308,4 +308,50 @@ fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
     c.install(&[0]);
     c.step();
     assert!(c.outcome(0, beyond).is_some());
+}
+
+/// Member `i` consumes its oldest unread delivery with this disposition.
+fn consume_as(c: &mut Cluster, i: usize, disposition: crate::Disposition) {
+    let consumed = c.unread[i].remove(0).consumed();
+    let consumed = consumed.into_iter().map(|one| Consumed { disposition, ..one }).collect();
+    c.command(i, crate::Command::Consumed(consumed));
+    c.step();
+}
+
+#[test]
+fn a_member_that_does_not_receive_is_listed_as_such() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    consume_as(&mut c, 1, crate::Disposition::NotReceiving);
+    let o = c.outcome(0, op).expect("it has ended");
+    assert_eq!((&o.acknowledged[..], &o.not_receiving[..]), (&[c.id(0)][..], &[c.id(1)][..]));
+}
+
+#[test]
+fn a_failure_that_comes_after_the_timeout_is_reported_by_the_next_send() {
+    let mut c = cluster(2);
+    c.consuming[1] = false;
+    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    c.run(SECOND);
+    consume_as(&mut c, 1, crate::Disposition::Failed);
+    c.resume(1);
+    for failed in [1, 0] {
+        let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+        c.step();
+        assert_eq!(c.outcome(0, op).map(|o| o.failed.len()), Some(failed));
+    }
+}
+
+#[test]
+fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
+    let ids = [id(1), tagged(2)].into();
+    let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    c.consuming[1] = false;
+    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    consume_as(&mut c, 1, crate::Disposition::Failed);
+    c.run(11 * SECOND);
+    assert_eq!(c.outcome(0, op).map(|o| &o.missing[..]), Some(&[c.id(1)][..]));
 }

@@ -28,6 +28,7 @@ pub(super) struct Sync {
     acknowledged: Vec<Uuid>,
     by_stability: Vec<Uuid>,
     failed: Vec<Uuid>,
+    not_receiving: Vec<Uuid>,
     left: Vec<Uuid>,
     /// Copies that flow control has not admitted yet.
     pub(super) unadmitted: u32,
@@ -151,6 +152,7 @@ impl Rsvp {
                 acknowledged: Vec::new(),
                 by_stability: Vec::new(),
                 failed: Vec::new(),
+                not_receiving: Vec::new(),
                 left,
                 unadmitted: if background { 0 } else { copies },
                 admitted: background,
@@ -169,6 +171,9 @@ impl Rsvp {
         let header = RsvpHeader { kind: RsvpKind::Request, id: wire_id };
         msg.headers.put(ProtId::RSVP, Header::Rsvp(header));
         if subset.is_none() {
+            if msg.is_multicast() && request.level != SyncLevel::OnReceive {
+                self.streams.stamp(msg, cx);
+            }
             if !background {
                 msg.token = Some(self.ride(id, None, op, cx));
             }
@@ -215,9 +220,7 @@ impl Rsvp {
         oldest.map(|s| s.awaited.clone()).unwrap_or_default()
     }
 
-    /// `by` answers. Its answer names the id with the level that was asked for, or without one if
-    /// its application could not handle the message; with the level "received" where more was asked
-    /// for it is no answer yet.
+    /// Handles an answer of `by`; docs/wire-extensions.md lists what its level bits mean.
     pub(super) fn acknowledged(&mut self, by: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
         let failed = level_of(wire_id).is_none();
         if !tag::is_rgroups(by) {
@@ -230,9 +233,9 @@ impl Rsvp {
         {
             return sync.have_it.push(by);
         }
-        let ours = |s: &&mut Sync| match failed {
-            true => s.level == SyncLevel::OnDeliver && tag::is_rgroups(by),
-            false => s.wire_id == wire_id,
+        let says_more = by == cx.local() || tag::is_rgroups(by);
+        let ours = |s: &&mut Sync| {
+            s.wire_id == wire_id || (says_more && !received && s.level == SyncLevel::OnDeliver)
         };
         self.counters.acks_received += 1;
         let awaited = self.syncs.get_mut(&id).filter(ours).and_then(|sync| {
@@ -241,11 +244,24 @@ impl Rsvp {
         });
         let Some((sync, at)) = awaited else {
             self.counters.acks_ignored += 1;
+            if failed && says_more {
+                self.unreported_failures.insert(by);
+            }
             return;
         };
         sync.awaited.remove(at);
         self.counters.failures_told += u64::from(failed);
-        let list = if failed { &mut sync.failed } else { &mut sync.acknowledged };
+        let failed_earlier = sync.token.is_some()
+            && sync.level == SyncLevel::OnDeliver
+            && self.unreported_failures.remove(&by);
+        if failed && sync.token.is_none() {
+            self.unreported_failures.insert(by);
+        }
+        let list = match sync.wire_id == wire_id {
+            _ if failed || failed_earlier => &mut sync.failed,
+            true => &mut sync.acknowledged,
+            false => &mut sync.not_receiving,
+        };
         list.push(by);
         cx.trace(|| Trace::RsvpAcked { by, id: wire_id });
         self.finish_if_complete(id, cx);
@@ -327,11 +343,15 @@ impl Rsvp {
     pub(super) fn finish(&mut self, id: u16, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(sync) = self.remove(id, cx) else { return };
         self.counters.end(end);
+        if sync.token.is_some() && end == SyncEnd::Abandoned {
+            self.unreported_failures.extend(&sync.failed);
+        }
         if let Some(token) = sync.token {
             let outcome = SyncOutcome {
                 acknowledged: sync.acknowledged,
                 left: sync.left,
                 failed: sync.failed,
+                not_receiving: sync.not_receiving,
                 by_stability: sync.by_stability,
                 missing: sync.awaited,
                 end,
@@ -365,6 +385,7 @@ impl Rsvp {
     pub(super) fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
+        self.unreported_failures.retain(|m| view.contains(*m));
         let ids: Vec<u16> = self.syncs.keys().copied().collect();
         for id in ids {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };

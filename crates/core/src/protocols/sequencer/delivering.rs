@@ -31,6 +31,8 @@ pub(super) struct Delivering {
     beyond: Vec<Message>,
     /// Who ordered before this view and does not any more.
     former: BTreeSet<Uuid>,
+    /// Members of the view that ordered in any earlier view and do not in this one.
+    relieved: BTreeSet<Uuid>,
 }
 
 /// Whose credit the messages are paid with that were given to the application.
@@ -93,6 +95,7 @@ impl Delivering {
             early: BTreeMap::new(),
             beyond: Vec::new(),
             former: BTreeSet::new(),
+            relieved: BTreeSet::new(),
         }
     }
 
@@ -103,6 +106,15 @@ impl Delivering {
     /// Whether the stream of the sequencer waits for a view.
     pub(super) fn waits(&self) -> bool {
         !self.beyond.is_empty()
+    }
+
+    /// Whether messages that `by` has ordered will be delivered after a later view. What a relieved
+    /// sequencer has ordered may wait for ever: its authors forward it again.
+    pub(super) fn holds(&self, by: Uuid, sequencer: Option<Uuid>) -> bool {
+        match sequencer == Some(by) {
+            true => self.waits(),
+            false => self.early.contains_key(&by) && !self.relieved.contains(&by),
+        }
     }
 
     pub(super) fn early(&self) -> usize {
@@ -126,6 +138,8 @@ impl Delivering {
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
+        self.relieved.extend(&self.former);
+        self.relieved.retain(|m| *m != next && view.contains(*m));
     }
 
     /// What a sequencer had ordered when a merge relieved it may come in the merged view and look early.
@@ -147,6 +161,7 @@ impl Delivering {
         }
         self.beyond.clear();
         self.former.clear();
+        self.relieved.clear();
     }
 }
 

@@ -7,6 +7,7 @@
 
 use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequencer, Waits};
 use crate::protocols::flow::fragment_of;
+use crate::queued::{Entry, Path};
 use crate::wire::header::{Sequencer2Header, SequencerKind};
 use crate::wire::{self, Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
 use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, size, tag};
@@ -34,6 +35,8 @@ pub(super) struct Own {
 #[derive(Debug)]
 struct Sent {
     seqno: i64,
+    /// See [`Message::serial`].
+    serial: u64,
     message: wire::Message,
     /// Who waits for it to leave.
     token: Option<SendToken>,
@@ -89,6 +92,11 @@ impl Own {
         self.messages.len()
     }
 
+    /// The messages that have not come back, in order.
+    pub(super) fn queued(&self) -> impl Iterator<Item = Entry> {
+        self.messages.iter().map(|s| Entry::new(s.serial, Path::Ordered, s.token.as_ref()))
+    }
+
     pub(super) fn waiting(&self) -> usize {
         self.messages.len() - self.left
     }
@@ -120,7 +128,12 @@ impl Own {
         self.last += 1;
         self.waiting_bytes += msg.length() as u64;
         let token = msg.token.take();
-        self.messages.push_back(Sent { seqno: self.last, message: msg.wire, token });
+        self.messages.push_back(Sent {
+            seqno: self.last,
+            serial: msg.serial,
+            message: msg.wire,
+            token,
+        });
     }
 
     /// The first that has not left.

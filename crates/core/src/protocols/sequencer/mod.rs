@@ -433,6 +433,10 @@ impl Protocol for Sequencer {
                 };
                 Some(Answer::Rest(Rest { count: self.own.len() as u64, by }))
             }
+            Query::Queued(filter) if filter.dest.is_none() => filter.answer(self.own.queued()),
+            Query::HeldForView(of) if self.delivering.holds(*of, self.sequencer()) => {
+                Some(Answer::Held(true))
+            }
             Query::Sequencer => Some(Answer::Members(self.sequencer().into_iter().collect())),
             Query::DeliveredAhead if self.uniform.is_overtaken() => {
                 Some(Answer::DeliveredAhead(true))

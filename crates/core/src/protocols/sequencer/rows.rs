@@ -9,7 +9,7 @@ use crate::protocols::flow::RefusedWhole;
 use crate::row::{Account, Order, message_of};
 use crate::wire::header::SequencerKind;
 use crate::wire::{self, Body, Encode, ProtId, Wrapped};
-use crate::{Answer, Cx, Query, Row, RowFlow, Uuid, tag};
+use crate::{Answer, Cx, Message, Query, Row, RowFlow, Uuid, tag};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
@@ -32,7 +32,7 @@ impl Sequencer {
         // No fragment is in a row.
         self.refused = RefusedWhole::default();
         for payload in row.payloads.drain(..) {
-            self.queue(message_of(payload, false).into(), cx);
+            self.queue(Message { serial: row.serial, ..message_of(payload, false).into() }, cx);
         }
         self.pump(cx);
         RowFlow::Pass

@@ -93,6 +93,11 @@ impl Acks {
         self.backlog.unsent(|_| self.blockers(window, local))
     }
 
+    /// The multicasts that wait for room in the window.
+    pub(super) fn queued(&self) -> impl Iterator<Item = &Message> {
+        self.backlog.queued(None)
+    }
+
     /// Whether nobody else lacks anything up to `seqno`.
     pub(super) fn all_others_have(&self, seqno: i64) -> bool {
         self.table.values().all(|n| *n >= seqno)

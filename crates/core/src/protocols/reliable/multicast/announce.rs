@@ -1,12 +1,18 @@
-//! Our own multicasts, and the announcement of the last number after a burst: receivers cannot see
-//! the loss of a last message. It goes out shortly after the burst, then once per round, three
-//! times in all or until everything is stable, and then the wire is quiet.
+//! Our own multicasts, and the announcement of the last sequence number after a burst: receivers
+//! cannot detect the loss of a last message themselves.
+//!
+//! The number is multicast shortly after the burst and then once per `xmit_interval`, three times in
+//! all. After that, each member is asked by unicast until it confirms that it has the message, so
+//! that no outage outlasts the announcements and a healthy group becomes quiet. JGroups members
+//! cannot be asked; for them the multicasts go on until the message is stable.
 
 use super::super::window::{LEAST_COST, Window};
 use super::ReliableMulticast;
 use super::config::{MulticastSettings, Purging};
-use crate::wire::{self, Body, Flags, Header, header::NakAckHeader};
-use crate::{Batch, Cx, Dir, Duration, Event, Group, Message, Time, TimerKey, Trace, tag};
+use crate::wire::{self, Body, Flags, Header, ProtId, header::NakAckHeader};
+use crate::{Batch, Cx, Dir, Duration, Event, Group, Message, Time, TimerKey, Trace, Uuid, tag};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 /// A burst may be over, or an announcement is due.
 pub(super) const ANNOUNCE: TimerKey = TimerKey(3);
@@ -21,11 +27,13 @@ pub(super) struct Own {
     /// A typical pause between two multicasts of a steady sender, who needs no announcements.
     pause: Duration,
     announcing: Announcing,
+    /// The last sequence number that members are asked to confirm. Views are acknowledged to GMS.
+    to_confirm: i64,
     /// So much is not stable that the layers above were told to stop.
     full: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Announcing {
     /// Nothing to announce.
     Quiet,
@@ -33,6 +41,8 @@ enum Announcing {
     Sending,
     /// So many announcements are left.
     Left(u32),
+    /// The announcements are over, and these members have confirmed the last message.
+    Confirming(BTreeSet<Uuid>),
 }
 
 impl Default for Own {
@@ -42,14 +52,27 @@ impl Default for Own {
             last_sent: Time::ZERO,
             pause: Duration::ZERO,
             announcing: Announcing::Quiet,
+            to_confirm: 0,
             full: false,
         }
     }
 }
 
 impl Own {
-    /// A multicast left.
-    pub(super) fn sent(&mut self, s: &MulticastSettings, cx: &mut Cx<'_>) {
+    /// Notes the answer of `member` that it has delivered everything up to `last`.
+    pub(super) fn confirmed(&mut self, member: Uuid, last: i64) {
+        if let Announcing::Confirming(confirmed) = &mut self.announcing
+            && last == self.to_confirm
+        {
+            confirmed.insert(member);
+        }
+    }
+
+    /// A multicast left; `None` stands for a row.
+    pub(super) fn sent(&mut self, m: Option<&Message>, s: &MulticastSettings, cx: &mut Cx<'_>) {
+        if m.is_none_or(|m| m.headers.get(ProtId::GMS).is_none()) {
+            self.to_confirm = self.window.received();
+        }
         let pause = cx.now.since(self.last_sent);
         self.pause =
             if pause >= s.xmit_interval { Duration::ZERO } else { (self.pause + pause) / 2 };
@@ -119,6 +142,7 @@ impl ReliableMulticast {
                 if self.acks.is_some() { u32::MAX } else { ANNOUNCEMENTS }
             }
             Announcing::Left(n) => n,
+            Announcing::Confirming(_) => return self.confirm_tail(cx),
         };
         let window = &self.own.window;
         let everywhere = match &self.acks {
@@ -129,7 +153,36 @@ impl ReliableMulticast {
             self.own.announcing = Announcing::Quiet;
             return;
         }
-        self.own.announcing = Announcing::Left(left - 1);
+        self.own.announcing = match left - 1 {
+            0 => Announcing::Confirming(BTreeSet::new()),
+            left => Announcing::Left(left),
+        };
+        self.multicast_last_number(cx);
+        cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
+    }
+
+    /// Asks the members that have not confirmed the last multicast, until none is left.
+    fn confirm_tail(&mut self, cx: &mut Cx<'_>) {
+        let Announcing::Confirming(confirmed) = &self.own.announcing else { return };
+        let last = self.own.to_confirm;
+        let stable = last.wrapping_sub(self.own.window.low()) <= 0;
+        #[cfg(feature = "mutants")]
+        let stable = stable || cx.mutant(crate::mutants::Mutant::TailNotConfirmed);
+        let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
+        let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) =
+            cx.group().members().iter().copied().filter(lacks).partition(|m| tag::is_rgroups(*m));
+        if ours.is_empty() && foreign.is_empty() {
+            self.own.announcing = Announcing::Quiet;
+            return;
+        }
+        ours.into_iter().for_each(|m| self.ask_whether_delivered(m, last, cx));
+        if !foreign.is_empty() {
+            self.multicast_last_number(cx);
+        }
+        cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
+    }
+
+    fn multicast_last_number(&mut self, cx: &mut Cx<'_>) {
         self.counters.announcements += 1;
         let header = Header::NakAck(NakAckHeader::HighestSeqno(self.own.window.received()));
         let m = wire::Message::multicast(Body::Empty)
@@ -138,11 +191,6 @@ impl ReliableMulticast {
         let mut m = Message::from(m);
         m.hints |= wire::Hints::DONT_LOOPBACK;
         cx.send_down(m);
-        if left > 1 {
-            cx.arm(ANNOUNCE, cx.now + self.settings.xmit_interval);
-        } else {
-            self.own.announcing = Announcing::Quiet;
-        }
     }
 
     /// Somebody owes us an answer, perhaps because the last messages and all announcements of them
@@ -151,7 +199,7 @@ impl ReliableMulticast {
         let left = match self.own.announcing {
             // A burst goes on and will be announced.
             Announcing::Sending => return,
-            Announcing::Quiet => ANNOUNCEMENTS,
+            Announcing::Quiet | Announcing::Confirming(_) => ANNOUNCEMENTS,
             Announcing::Left(n) => n.max(ANNOUNCEMENTS),
         };
         if self.settings.announces {

@@ -27,7 +27,7 @@ impl ReliableMulticast {
             Farewell { last, awaited: cx.group().members().iter().copied().filter(asked).collect() }
         });
         farewell.awaited.retain(|m| cx.is_member(*m));
-        farewell.awaited.iter().for_each(|m| self.say(*m, QUESTION, farewell.last, cx));
+        farewell.awaited.iter().for_each(|m| self.ask_whether_delivered(*m, farewell.last, cx));
         self.farewell = Some(farewell);
     }
 
@@ -42,12 +42,21 @@ impl ReliableMulticast {
                 None => cx.drop_from_peer(DropReason::Stale, Some(from)),
             },
             Some(ANSWER) => {
+                if cx.is_member(from) {
+                    self.own.confirmed(from, last);
+                }
                 if let Some(farewell) = self.farewell.as_mut().filter(|f| f.last == last) {
                     farewell.awaited.remove(&from);
                 }
             }
             _ => cx.drop_from_peer(DropReason::Malformed, Some(from)),
         }
+    }
+
+    /// Asks `member` to answer if it has delivered our multicasts up to `last`, and to request the
+    /// missing ones otherwise.
+    pub(super) fn ask_whether_delivered(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
+        self.say(member, QUESTION, last, cx);
     }
 
     fn say(&self, to: Uuid, what: &'static [u8], last: i64, cx: &mut Cx<'_>) {
@@ -65,7 +74,7 @@ impl ReliableMulticast {
 
     /// What waits for room in the window, or for a view and with that for the coordinator.
     pub(super) fn unsent(&self, group: &Group) -> Option<Rest> {
-        match self.repair.kept_back() as u64 {
+        match self.repair.kept_back().len() as u64 {
             0 => self.acks.as_ref()?.unsent(&self.own.window, group.local),
             count => Some(Rest { count, by: group.members().iter().copied().take(1).collect() }),
         }

@@ -156,7 +156,7 @@ impl ReliableMulticast {
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Multicast { seqno });
-        self.own.sent(&self.settings, cx);
+        self.own.sent(Some(msg), &self.settings, cx);
     }
 
     /// Asks for what `which` finds missing, sender by sender.
@@ -313,6 +313,10 @@ impl Protocol for ReliableMulticast {
             Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
             Query::Unsent => self.unsent(group).map(Answer::Rest),
+            Query::Queued(filter) if filter.dest.is_none() => {
+                let waiting_for_room = self.acks.iter().flat_map(Acks::queued);
+                filter.answer(self.repair.kept_back().iter().chain(waiting_for_room))
+            }
             Query::Unconfirmed => self.unconfirmed().map(Answer::Rest),
             Query::OwnRoom => self.own_room(group).map(Answer::Bytes),
             Query::Room { dest: None, bytes, .. } => {
@@ -356,7 +360,7 @@ impl Protocol for ReliableMulticast {
         out("tail_messages_fetched", r.counters.fetched);
         out("tail_messages_pushed", r.counters.pushed);
         out("tails_unknown", r.counters.unknown);
-        out("multicasts_waiting_for_view", r.kept_back() as u64);
+        out("multicasts_waiting_for_view", r.kept_back().len() as u64);
         out("bytes_kept_of_former_members", r.held().0);
         out("messages_kept_of_former_members", r.held().1);
     }

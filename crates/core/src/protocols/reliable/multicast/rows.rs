@@ -17,7 +17,7 @@ impl ReliableMulticast {
         for i in 0..row.len() as i64 {
             cx.trace(|| Trace::Multicast { seqno: first.wrapping_add(i) });
         }
-        self.own.sent(&self.settings, cx);
+        self.own.sent(None, &self.settings, cx);
         self.watch_own_window(cx);
         RowFlow::Pass
     }

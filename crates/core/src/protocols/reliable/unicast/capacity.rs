@@ -50,6 +50,11 @@ impl Bounds {
         self.last_epoch
     }
 
+    /// The messages to `peer` that wait for room in its window.
+    pub(super) fn queued(&self, peer: Uuid) -> impl Iterator<Item = &Message> {
+        self.backlog.queued(Some(peer))
+    }
+
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("unconsumed_own_messages", self.own.unconsumed());
         self.backlog.inspect(out);

@@ -325,6 +325,7 @@ impl Protocol for ReliableUnicast {
                 self.receives.get(of).map(|c| Answer::Number(c.window.delivered()))
             }
             Query::Unsent => self.unsent().map(Answer::Rest),
+            Query::Queued(filter) => filter.answer(self.bounds.as_ref()?.queued(filter.dest?)),
             Query::Unconfirmed => self.unconfirmed(group).map(Answer::Rest),
             Query::Windows => {
                 let sends = self.sends.iter();

@@ -93,11 +93,11 @@ impl super::Repair {
         }
     }
 
-    /// How many of our own multicasts wait.
-    pub(in super::super) fn kept_back(&self) -> usize {
+    /// Our own multicasts that wait for the view.
+    pub(in super::super) fn kept_back(&self) -> &[Message] {
         match &self.gate {
-            Gate::Open => 0,
-            Gate::Shut(waiting) => waiting.len(),
+            Gate::Open => &[],
+            Gate::Shut(waiting) => waiting,
         }
     }
 

@@ -39,30 +39,66 @@ fn a_lost_last_message_and_two_lost_announcements_are_repaired_within_three_roun
     assert_eq!(heard(&mut g[1]), ["x"]);
 }
 
-#[test]
-fn a_last_number_is_announced_again_when_somebody_owes_an_answer() {
-    let mut g = group(&[1, 2], &tcp());
-    g[0].send(text("x"), None);
-    pass_time(&mut g, ROUND * 5, |_, _, _| true);
-    pass_time(&mut g, ROUND * 5, |_, _, _| false);
-    assert!(heard(&mut g[1]).is_empty(), "the announcements are over");
-    g[0].event_down(Event::Unacknowledged([id(2)].into()));
-    pass_time(&mut g, ROUND, |_, _, _| false);
-    assert_eq!(heard(&mut g[1]), ["x"]);
+/// Like [`group`], but of rgroups members, which can be asked what they have.
+fn tagged_group(n: u64) -> Vec<Solo> {
+    let ids: Vec<Uuid> = (1..=n).map(crate::testkit_cluster::tagged).collect();
+    let view = alloc::sync::Arc::new(crate::View::new(1, ids[0], ids.clone()));
+    let member = |(seed, local): (u64, &Uuid)| {
+        let layer: Box<dyn Protocol> = Box::new(ReliableMulticast::new(tcp()));
+        let probe = Box::new(crate::testkit::Probe(Default::default()));
+        let mut s = Solo::topped(seed, *local, [layer, probe].into());
+        s.install(view.clone());
+        s.event_down(Event::BecomeServer);
+        s
+    };
+    (1..).zip(&ids).map(member).collect()
 }
 
 #[test]
-fn after_the_repair_the_wire_is_quiet_and_no_timer_runs() {
-    let mut g = group(&[1, 2, 3], &tcp());
+fn a_last_message_is_repaired_in_the_round_after_any_outage() {
+    for mut g in [group(&[1, 2], &tcp()), tagged_group(2)] {
+        g[0].send(text("x"), None);
+        pass_time(&mut g, ROUND * 30, |_, _, _| true);
+        pass_time(&mut g, ROUND + MS * 100, |_, _, _| false);
+        assert_eq!(heard(&mut g[1]), ["x"]);
+    }
+}
+
+#[test]
+fn a_last_number_is_announced_at_once_when_somebody_owes_an_answer() {
+    let mut g = group(&[1, 2], &tcp());
     g[0].send(text("x"), None);
-    pass_time(&mut g, ROUND * 4, lose_first(2, |m| number(m) == Some(1)));
+    pass_time(&mut g, ROUND * 5 + ROUND / 4, |_, _, _| true);
+    g[0].event_down(Event::Unacknowledged([id(2)].into()));
+    pass_time(&mut g, ROUND / 4, |_, _, _| false);
+    assert_eq!(heard(&mut g[1]), ["x"]);
+}
+
+fn assert_quiet(g: &mut [Solo]) {
     let mut later = 0;
-    pass_time(&mut g, ROUND * 10, |_, _, _| {
+    pass_time(g, ROUND * 10, |_, _, _| {
         later += 1;
         false
     });
     assert_eq!(later, 0);
     assert!(g.iter().all(|m| m.stack.poll_deadline().is_none()));
+}
+
+#[test]
+fn after_the_repair_the_wire_is_quiet_and_no_timer_runs() {
+    let mut g = tagged_group(3);
+    g[0].send(text("x"), None);
+    pass_time(&mut g, ROUND * 4, lose_first(2, |m| number(m) == Some(1)));
+    assert_quiet(&mut g);
+}
+
+#[test]
+fn with_jgroups_members_the_wire_is_quiet_once_the_message_is_stable() {
+    let mut g = group(&[1, 2, 3], &tcp());
+    g[0].send(text("x"), None);
+    pass_time(&mut g, ROUND * 4, |_, _, _| false);
+    g[0].event_down(Event::Stable(pairs(&[(1, 1, 1)])));
+    assert_quiet(&mut g);
 }
 
 #[test]

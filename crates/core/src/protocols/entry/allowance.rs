@@ -1,0 +1,98 @@
+//! Bounds the reliable messages that bypass flow control with the flag `NO_FC`.
+//!
+//! Each destination has a token bucket. A `NO_FC` message takes its size from it, and every four
+//! bytes that flow control admits put one byte back. A message for which the bucket has too little
+//! loses its flag and waits for credit like any other. A receiver that stops consuming stops the
+//! admissions, so it queues at most [`ALLOWANCE`] and a quarter of its flow-controlled backlog of
+//! such messages. This needs no acknowledgement, and so works with every stack and with JGroups.
+
+use crate::protocols::reliable::LEAST_COST;
+use crate::{OpId, Uuid, View};
+use alloc::collections::BTreeMap;
+
+/// The size of each bucket, in bytes.
+pub const ALLOWANCE: u64 = 2_000_000;
+
+/// Flow-controlled bytes that put one byte back.
+const REFILL_RATIO: u64 = 4;
+
+/// The buckets of all destinations; `None` is that of multicasts.
+#[derive(Debug, Default)]
+pub(super) struct Allowance {
+    /// Bytes missing from each bucket that is not full.
+    spent: BTreeMap<Option<Uuid>, u64>,
+    /// Calls that refill a bucket if they succeed, with the size of their message.
+    pending: BTreeMap<OpId, (Option<Uuid>, u64)>,
+}
+
+impl Allowance {
+    /// Takes `bytes` from the bucket of `dest`, and returns whether the message keeps its flag.
+    ///
+    /// The second half of the bucket is reserved for messages that would otherwise wait.
+    pub(super) fn take(
+        &mut self,
+        dest: Option<Uuid>,
+        bytes: u64,
+        would_wait: impl FnOnce() -> bool,
+    ) -> bool {
+        let spent = self.spent.get(&dest).copied().unwrap_or(0) + bytes.max(LEAST_COST);
+        let allowed = spent <= ALLOWANCE / 2 || (spent <= ALLOWANCE && would_wait());
+        if allowed {
+            self.spent.insert(dest, spent);
+        }
+        allowed
+    }
+
+    /// Notes a flow-controlled message. One with a call counts only once the call has succeeded.
+    pub(super) fn refill(&mut self, dest: Option<Uuid>, bytes: u64, call: Option<OpId>) {
+        let Some(spent) = self.spent.get_mut(&dest) else { return };
+        if let Some(op) = call {
+            self.pending.insert(op, (dest, bytes));
+            return;
+        }
+        *spent = spent.saturating_sub(bytes.max(LEAST_COST) / REFILL_RATIO);
+        if *spent == 0 {
+            self.spent.remove(&dest);
+        }
+    }
+
+    /// Notes the end of a call.
+    pub(super) fn call_ended(&mut self, op: OpId, sent: bool) {
+        if let Some((dest, bytes)) = self.pending.remove(&op).filter(|_| sent) {
+            self.refill(dest, bytes, None);
+        }
+    }
+
+    /// Drops the buckets of members that have left.
+    pub(super) fn install(&mut self, view: &View) {
+        self.spent.retain(|dest, _| dest.is_none_or(|m| view.contains(m)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_second_half_is_reserved_for_messages_that_would_wait() {
+        let mut allowance = Allowance::default();
+        assert!(allowance.take(None, ALLOWANCE / 2, || false));
+        assert!(!allowance.take(None, 1, || false));
+        assert!(allowance.take(None, ALLOWANCE / 2, || true));
+        assert!(!allowance.take(None, 1, || true));
+        assert!(allowance.take(Some(Uuid::new(1, 1)), 1, || false), "each has its own bucket");
+    }
+
+    #[test]
+    fn only_messages_that_were_sent_refill_the_bucket() {
+        let mut allowance = Allowance::default();
+        assert!(allowance.take(None, ALLOWANCE, || true));
+        allowance.refill(None, 4_000, Some(OpId(1)));
+        allowance.refill(None, 4_000, Some(OpId(2)));
+        allowance.call_ended(OpId(1), false);
+        assert!(!allowance.take(None, 1, || true));
+        allowance.call_ended(OpId(2), true);
+        assert!(!allowance.take(None, 1_001, || true));
+        assert!(allowance.take(None, 1_000, || true));
+    }
+}

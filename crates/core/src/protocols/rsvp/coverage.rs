@@ -1,0 +1,171 @@
+//! The earlier messages that an acknowledgement covers.
+//!
+//! Without total order they are those with a lower sequence number. With it a sender has two
+//! streams of multicasts: its own (`OOB`, `NO_TOTAL_ORDER`) and its part of the sequencer's. A sender
+//! that uses both puts its position in the other stream into each synchronous multicast
+//! (docs/wire-extensions.md).
+
+use super::inbox::Source;
+use crate::protocols::reliable::sequence_number;
+use crate::queued::Path;
+use crate::wire::header::Sequencer2Header;
+use crate::wire::{Flags, Header, ProtId};
+use crate::{Answer, Cx, Message, Query, Uuid, View, tag};
+
+/// Header type: the sequence number of the sender's last own multicast.
+const OWN_POSITION: u8 = 8;
+/// Header type: the sequence number up to which the sender has delivered the sequencer's stream,
+/// and the low 16 bits of the number of its view.
+const ORDERED_POSITION: u8 = 9;
+
+/// The last covered message in each stream of a sender.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Coverage {
+    own: Option<i64>,
+    ordered: Option<OrderedPosition>,
+}
+
+/// A position in the stream of the sequencer of a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct OrderedPosition {
+    view: u64,
+    number: i64,
+}
+
+/// This member's side of both streams.
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    /// The number of the installed view.
+    view: u64,
+    /// The coordinator, and the number of the first view of its uninterrupted term.
+    sequencer: Option<(Uuid, u64)>,
+    /// Whether the application has ever sent a reliable multicast that bypasses total order.
+    sent_unordered: bool,
+}
+
+/// Whether every message of `source` up to `number` has been passed to the application.
+///
+/// Only reliable at the end of a turn, when no batch is on its way up.
+pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
+    let (of, multicast) = source;
+    let delivered = match cx.ask_below(&Query::DeliveredUpTo { of, multicast }) {
+        Some(Answer::Number(n)) => n.wrapping_sub(number) >= 0,
+        _ => true,
+    };
+    delivered && !matches!(cx.ask_below(&Query::HeldForView(of)), Some(Answer::Held(true)))
+}
+
+impl Coverage {
+    /// Whether it names a position in the stream in which `m` did not arrive.
+    pub(super) fn spans_streams(&self, m: &Message) -> bool {
+        if m.ordered.is_some() { self.own.is_some() } else { self.ordered.is_some() }
+    }
+
+    /// Whether it covers nothing that could still arrive.
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Extends it to what `other` covers.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.own = self.own.max(other.own);
+        self.ordered = self.ordered.max(other.ordered);
+    }
+}
+
+impl Streams {
+    pub(super) fn install(&mut self, view: &View) {
+        self.view = view.id.id;
+        if view.is_merge() || self.sequencer.is_none_or(|(m, _)| m != view.coordinator()) {
+            self.sequencer = Some((view.coordinator(), self.view));
+        }
+    }
+
+    /// Notes an outgoing message.
+    pub(super) fn note_sent(&mut self, m: &Message) {
+        self.sent_unordered |= m.has(Flags::OOB | Flags::NO_TOTAL_ORDER)
+            && m.is_multicast()
+            && !m.has(Flags::NO_RELIABILITY);
+    }
+
+    /// Adds the position in the other stream to a synchronous multicast. The entry layer has held
+    /// it back until all earlier messages of that stream had their sequence numbers.
+    pub(super) fn stamp(&self, m: &mut Message, cx: &Cx<'_>) {
+        #[cfg(feature = "mutants")]
+        if cx.mutant(crate::mutants::Mutant::AckCoversOnePath) {
+            return;
+        }
+        let Some((sequencer, _)) = self.sequencer else { return };
+        if !self.sent_unordered || cx.ask_below(&Query::Sequencer).is_none() {
+            return;
+        }
+        let Some(Answer::Digest(digest)) = cx.ask_below(&Query::Digest) else { return };
+        let position = match Path::of(m, true, cx) {
+            Path::Ordered => digest.get(cx.local()).map(|p| (OWN_POSITION, p.received)),
+            Path::Regular | Path::OutOfBand => {
+                digest.get(sequencer).map(|p| (ORDERED_POSITION, p.delivered))
+            }
+        };
+        if let Some((kind, seqno)) = position {
+            let header = Sequencer2Header { kind, seqno, count: self.view as u16 };
+            m.headers.put(ProtId::SEQUENCER2, Header::Sequencer2(header));
+        }
+    }
+
+    /// What the acknowledgement of `m`, a synchronous message of `src`, covers.
+    pub(super) fn coverage_of(&self, src: Uuid, m: &Message) -> Coverage {
+        let mut coverage = Coverage { own: sequence_number(m), ordered: None };
+        if let Some(Header::Sequencer2(h)) = m.headers.get(ProtId::SEQUENCER2)
+            && tag::is_rgroups(src)
+        {
+            let ahead = h.count.wrapping_sub(self.view as u16) as i16;
+            let view = self.view.saturating_add_signed(ahead.into());
+            match h.kind {
+                OWN_POSITION => coverage.own = coverage.own.max(Some(h.seqno)),
+                ORDERED_POSITION => {
+                    // The stream's numbers compare only within one sequencer's term.
+                    let same_term = self.sequencer.is_some_and(|(_, since)| since <= view);
+                    let position = OrderedPosition { view, number: h.seqno };
+                    coverage.ordered = same_term.then_some(position);
+                }
+                _ => {}
+            }
+        }
+        coverage
+    }
+
+    /// Whether `coverage` includes `m`, which arrives now.
+    pub(super) fn includes(&self, coverage: &Coverage, m: &Message) -> bool {
+        let ordered = m.ordered.as_ref().zip(coverage.ordered).is_some_and(|(m, at)| {
+            let same_term = self.sequencer.is_some_and(|(_, since)| since <= at.view);
+            self.view < at.view || (same_term && m.number <= at.number)
+        });
+        ordered || sequence_number(m).is_some_and(|n| Some(n) <= coverage.own)
+    }
+
+    /// Whether all that `coverage` names of `source` has been passed to the application.
+    pub(super) fn has_delivered(&self, source: Source, coverage: &Coverage, cx: &Cx<'_>) -> bool {
+        let ordered = |at: OrderedPosition| match self.sequencer {
+            _ if self.view < at.view => false,
+            Some((by, since)) if since <= at.view => is_delivered((by, true), at.number, cx),
+            // The view change has delivered all that this member will get of that stream.
+            Some(_) | None => true,
+        };
+        coverage.own.is_none_or(|n| is_delivered(source, n, cx))
+            && coverage.ordered.is_none_or(ordered)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Encode;
+
+    /// The vectors of docs/wire-extensions.md.
+    #[test]
+    fn the_headers_match_the_documented_bytes() {
+        let bytes = |kind| Sequencer2Header { kind, seqno: 5, count: 3 }.to_bytes();
+        assert_eq!(bytes(OWN_POSITION)[..], [8, 1, 5, 0, 3]);
+        assert_eq!(bytes(ORDERED_POSITION)[..], [9, 1, 5, 0, 3]);
+    }
+}

@@ -1,0 +1,205 @@
+//! An acknowledgement or a flush covers every earlier reliable message, whichever path it took.
+
+use rgroups_core::app::{self, SyncEnd, SyncOutcome};
+use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::wire::{self, Body, Flags};
+use rgroups_core::{Command, Duration, OpId, SendResult, SyncLevel};
+use rgroups_sim::cluster::{Appetite, transport_addresses};
+use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+fn presets() -> [StackPlan; 4] {
+    let hosts = || transport_addresses(3);
+    [StackPlan::udp(), StackPlan::udp_new(), StackPlan::tcp(hosts()), StackPlan::tcp_new(hosts())]
+}
+
+fn ordered(plan: StackPlan, uniform: bool) -> StackPlan {
+    plan.insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
+}
+
+/// A, B and C; A is the coordinator and, with total order, the sequencer.
+fn group(seed: u64, plan: StackPlan) -> Cluster {
+    let mut c = Cluster::new(Settings::new(seed, plan));
+    for name in ["A", "B", "C"] {
+        c.start(name);
+        c.run_for(3 * SECOND);
+    }
+    c
+}
+
+fn multicast(oob: bool, size: usize) -> Outgoing {
+    Outgoing { oob, ..Outgoing::new(None, size) }
+}
+
+fn waited(message: Outgoing) -> Outgoing {
+    let sync = app::Sync { level: SyncLevel::OnDeliver, timeout: None, to: None };
+    Outgoing { sync: Some(sync), ..message }
+}
+
+fn flush(c: &mut Cluster, name: &str) -> MessageId {
+    let id = MessageId(2_000_000);
+    c.command(name, Command::Flush { op: OpId(u64::from(id.0)), timeout: None });
+    id
+}
+
+fn resolved(c: &Cluster, call: MessageId) -> Option<(usize, &SendResult)> {
+    c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.what {
+        What::Resolved(m, result) if *m == call => Some((at, result)),
+        _ => None,
+    })
+}
+
+fn outcome(c: &Cluster, call: MessageId) -> Option<(usize, &SyncOutcome)> {
+    match resolved(c, call)? {
+        (at, SendResult::Synced(outcome)) => Some((at, outcome)),
+        (_, other) => panic!("{other:?}"),
+    }
+}
+
+fn consumed_at(c: &Cluster, name: &str, m: MessageId) -> Option<usize> {
+    let mut facts = c.history().facts_of(c.life(name).expect("running"));
+    facts.find(|(_, f)| matches!(f.what, What::Taken(taken) if taken == m)).map(|(at, _)| at)
+}
+
+/// Runs until `call` completes, and checks that C had consumed all of `earlier` by then.
+#[track_caller]
+fn assert_covers(c: &mut Cluster, call: MessageId, earlier: &[MessageId], case: &str) {
+    assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()), "{case}: no outcome");
+    let (end, outcome) = outcome(c, call).expect("it has ended");
+    assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 3), "{case}");
+    let late = earlier.iter().filter(|m| consumed_at(c, "C", **m).is_none_or(|at| at > end));
+    assert_eq!(late.count(), 0, "{case}: messages that C had not consumed");
+}
+
+fn send_all(c: &mut Cluster, name: &str, count: usize, message: &Outgoing) -> Vec<MessageId> {
+    (0..count).map(|_| c.send(name, message).expect("running")).collect()
+}
+
+#[test]
+fn an_out_of_band_acknowledgement_covers_ordered_messages() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(1, ordered(plan, false));
+        c.cut("A", "C");
+        let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
+        let call = c.send("B", &waited(multicast(true, 100))).expect("running");
+        c.run_for(SECOND);
+        c.heal();
+        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+    }
+}
+
+#[test]
+fn an_ordered_acknowledgement_covers_out_of_band_messages() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(2, ordered(plan, false));
+        c.cut("B", "C");
+        let earlier = send_all(&mut c, "B", 5, &multicast(true, 100));
+        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        c.run_for(SECOND);
+        c.heal();
+        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+    }
+}
+
+#[test]
+fn an_acknowledgement_covers_fragments_that_still_wait_for_credit() {
+    for oob_first in [false, true] {
+        let mut c = group(3, StackPlan::udp());
+        c.appetite("C", Appetite::Rate(2_000_000));
+        let earlier = send_all(&mut c, "B", 1, &multicast(oob_first, 12_000_000));
+        let call = c.send("B", &waited(multicast(!oob_first, 100))).expect("running");
+        assert_covers(&mut c, call, &earlier, &format!("oob first: {oob_first}"));
+    }
+}
+
+#[test]
+fn a_flush_covers_ordered_messages_that_a_slow_member_has_not_consumed() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        for (uniform, caller) in [(false, "B"), (false, "A"), (true, "B")] {
+            let mut c = group(4, ordered(plan.clone(), uniform));
+            c.appetite("C", Appetite::Rate(100_000));
+            let earlier = send_all(&mut c, "B", 50, &multicast(false, 1_000));
+            let call = flush(&mut c, caller);
+            assert_covers(&mut c, call, &earlier, &format!("preset {i}, {uniform}, {caller}"));
+        }
+    }
+}
+
+#[test]
+fn a_flush_covers_the_rest_of_a_fragmented_message() {
+    let mut c = group(5, StackPlan::udp());
+    let earlier = send_all(&mut c, "B", 1, &multicast(false, 12_000_000));
+    let call = flush(&mut c, "B");
+    assert_covers(&mut c, call, &earlier, "fragments");
+}
+
+#[test]
+fn acknowledgements_cover_mixed_traffic_under_loss() {
+    for seed in 0..15 {
+        let plan = presets().into_iter().nth(seed as usize % 2).expect("a UDP preset");
+        let mut c = group(seed, ordered(plan, seed % 3 == 0));
+        c.set_links(Link { loss: 0.15, ..Link::lan() });
+        c.appetite("C", Appetite::Rate(300_000));
+        let sender = if seed % 5 == 0 { "A" } else { "B" };
+        let (mut sent, mut calls) = (Vec::new(), Vec::new());
+        for n in 0..30 {
+            let message =
+                multicast((seed * 7 + n * n) % 3 == 0, [100, 900, 70_000][n as usize % 3]);
+            let waits = (seed + n) % 4 == 0;
+            let id = c.send(sender, &if waits { waited(message) } else { message });
+            sent.extend(id);
+            calls.extend(id.filter(|_| waits).map(|id| (id, sent.len())));
+            c.run_for(MS / 4);
+        }
+        for (call, count) in calls {
+            assert_covers(&mut c, call, &sent[..count], &format!("seed {seed}"));
+        }
+    }
+}
+
+#[test]
+fn a_last_multicast_is_delivered_within_two_seconds_of_the_end_of_an_outage() {
+    for (i, plan) in [StackPlan::udp(), StackPlan::udp_new()].into_iter().enumerate() {
+        for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
+            let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
+            let mut c = group(6, plan);
+            c.cut("A", "C");
+            c.cut("B", "C");
+            let last = c.send("B", &multicast(false, 100)).expect("running");
+            c.run_for(outage * SECOND);
+            c.heal();
+            let delivered = c.run_until(2 * SECOND, |c| consumed_at(c, "C", last).is_some());
+            assert!(delivered, "preset {i}, outage of {outage} s, total order: {total_order}");
+        }
+    }
+}
+
+#[test]
+fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
+    const SIZE: usize = 50_000;
+    for (i, plan) in presets().into_iter().enumerate() {
+        for unicast in [false, true] {
+            let mut c = group(7, plan.clone());
+            let to = c.history().id(c.life("C").expect("running"));
+            c.freeze("C");
+            let payload = Body::bytes(vec![0; SIZE]);
+            for n in 0..1_000 {
+                let mut message = wire::Message::multicast(payload.clone());
+                message.dest = unicast.then(|| to.into());
+                let message = message.with_flags(Flags::NO_FC);
+                let op = Some(OpId(2_000_000 + n));
+                let send = app::Send { op, message, try_only: false, deadline: None, sync: None };
+                c.command("B", Command::Send(send));
+            }
+            c.run_for(2 * SECOND);
+            let facts = c.history().facts.iter();
+            let accepted = facts.filter(|f| matches!(f.what, What::Resolved(..))).count() * SIZE;
+            assert!(accepted <= 25_000_000, "preset {i}, unicast: {unicast}: {accepted} bytes");
+        }
+    }
+}
