@@ -308,7 +308,7 @@ pub enum AppEvent {
     Suspected(Suspicion),
     /// This change of the view is not synchronous, although this member wants that: a member of the
     /// new view does not take part (`GMS.view_synchrony`), or nobody answered in time. Told before
-    /// the view.
+    /// the view; or in it, if others deliver a message there that this member had delivered before.
     NotSynchronous {
         /// The new view.
         view: ViewId,

@@ -138,6 +138,9 @@ pub enum Event {
     Thaw,
     /// Down, from GMS: the frozen view is a merged one, which no other replaces, and the next is due.
     ViewOvertaken,
+    /// Down, from SEQUENCER: other members deliver a message in the installed view that this member
+    /// delivered before it.
+    DeliveredBeforeView,
     /// Up, from reliable multicast: these hold up a synchronous change of the view.
     HoldsUpView(Vec<Uuid>),
     /// Up, from reliable multicast: these survivors do not seem to know the frozen view.
@@ -323,6 +326,9 @@ pub enum Query {
     DeliveredAhead,
     /// How far were the last members delivered that have left, the latest first? (reliable multicast)
     FormerMembers,
+    /// What is the last sequence number that this member used before the installed view, which
+    /// reunited it with us? (reliable multicast, with view synchrony; `Answer::Number`)
+    MergeBoundary(Uuid),
     /// How large a state may be? (state transfer)
     StateLimit,
     /// Where are members looked for? (discovery)

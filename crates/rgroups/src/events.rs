@@ -14,8 +14,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Something that happened, in order of delivery: a message is always seen after the view it was
-/// sent in.
+/// Something that happened, in order of delivery.
+///
+/// A message is always delivered in a view that contains its sender. That need not be the view in
+/// which it was sent: members install a view at different times, so it can be an earlier or a later
+/// one. With view synchrony, all members deliver a reliable multicast in the same view.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Event {
@@ -39,6 +42,9 @@ pub enum Event {
     /// member wants that (`GMS.view_synchrony`, docs/view-synchrony.md): a member of the view does
     /// not take part, or somebody did not answer in time. Comes before the view. Without this event
     /// they did deliver the same.
+    ///
+    /// In total order it can also follow the view that it names: after a merge, when other members
+    /// deliver a message in that view which this member had delivered before it.
     NotSynchronous {
         /// The view.
         view: ViewId,

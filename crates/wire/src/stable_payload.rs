@@ -16,6 +16,8 @@ pub enum StablePayloadKind {
     Report,
     /// 3: what is stable.
     Vector,
+    /// 4: the last sequence number that a member used before a merged view.
+    MergeBoundary,
 }
 
 impl StablePayloadKind {
@@ -26,6 +28,7 @@ impl StablePayloadKind {
             1 => Some(Self::TailRepair),
             2 => Some(Self::Report),
             3 => Some(Self::Vector),
+            4 => Some(Self::MergeBoundary),
             _ => None,
         }
     }
@@ -37,6 +40,7 @@ impl StablePayloadKind {
             Self::TailRepair => 1,
             Self::Report => 2,
             Self::Vector => 3,
+            Self::MergeBoundary => 4,
         }
     }
 }
@@ -90,7 +94,7 @@ impl Decode for StablePayload {
                 }
                 Ok(StablePayload::Vector { number, changes })
             }
-            Some(StablePayloadKind::TailRepair) | None => {
+            Some(StablePayloadKind::TailRepair | StablePayloadKind::MergeBoundary) | None => {
                 Err(r.error("payload of STABLE", DecodeErrorKind::BadTag(u32::from(kind))))
             }
         }

@@ -87,8 +87,8 @@ fn what_makes_no_sense_is_an_error() {
 
 #[test]
 fn the_first_byte_tells_the_kinds_apart() {
-    use StablePayloadKind::{Report, TailRepair, Vector};
-    for kind in [TailRepair, Report, Vector] {
+    use StablePayloadKind::{MergeBoundary, Report, TailRepair, Vector};
+    for kind in [TailRepair, Report, Vector, MergeBoundary] {
         assert_eq!(StablePayloadKind::of(&[kind.to_wire(), 9]), Some(kind));
     }
     assert_eq!(StablePayloadKind::of(&[0]), None);

@@ -51,7 +51,7 @@ use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
     Answer, AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Group, GroupChange, Message,
-    Purpose, Query, Row, RowFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, attributes,
+    Purpose, Query, Row, RowFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId, attributes,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -153,6 +153,8 @@ pub struct Gms {
     welcomes: BTreeMap<Uuid, Arc<Digest>>,
     /// With view synchrony: where the installed view began, for those who join late.
     start: Option<Digest>,
+    /// The last view that was reported as not synchronous.
+    unsynchronized: Option<ViewId>,
     /// Joiners of a view of ours that waits: they are answered when it is installed.
     unanswered: BTreeSet<Uuid>,
     /// Suspects for nothing but that they hold up the view that waits.
@@ -225,6 +227,7 @@ impl Gms {
             excluded: BTreeSet::new(),
             welcomes: BTreeMap::new(),
             start: None,
+            unsynchronized: None,
             unanswered: BTreeSet::new(),
             silent: BTreeSet::new(),
             highest_id: 0,
@@ -462,6 +465,12 @@ impl Protocol for Gms {
             }
             (Dir::Up, Event::Repaired { view, agreed }) => {
                 self.repaired(*view, *agreed, cx);
+                Flow::Stop
+            }
+            (Dir::Down, Event::DeliveredBeforeView) => {
+                if let Some(view) = self.view.clone().filter(|v| synchrony::is_synchronous(v)) {
+                    self.say_not_synchronous(view.id, cx);
+                }
                 Flow::Stop
             }
             (Dir::Up, Event::HoldsUpView(members)) => {

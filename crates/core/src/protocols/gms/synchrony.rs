@@ -36,6 +36,9 @@ impl Gms {
     }
 
     pub(super) fn say_not_synchronous(&mut self, view: ViewId, cx: &mut Cx<'_>) {
+        if self.unsynchronized.replace(view) == Some(view) {
+            return;
+        }
         self.counters.not_synchronous += 1;
         cx.trace(|| Trace::NotSynchronous { view });
         cx.tell(AppEvent::NotSynchronous { view });

@@ -33,6 +33,9 @@ pub(super) struct Delivering {
     former: BTreeSet<Uuid>,
     /// Members of the view that ordered in any earlier view and do not in this one.
     relieved: BTreeSet<Uuid>,
+    /// Members that a merge brought back, until their first new message. What they forward again
+    /// before that may have been delivered on this side already.
+    reunited: BTreeSet<Uuid>,
 }
 
 /// Whose credit the messages are paid with that were given to the application.
@@ -96,6 +99,7 @@ impl Delivering {
             beyond: Vec::new(),
             former: BTreeSet::new(),
             relieved: BTreeSet::new(),
+            reunited: BTreeSet::new(),
         }
     }
 
@@ -133,8 +137,10 @@ impl Delivering {
     }
 
     /// This view is installed.
-    pub(super) fn enter(&mut self, former: Option<Uuid>, view: &View) {
+    pub(super) fn enter(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
         self.seen.enter(view);
+        self.reunited.retain(|m| view.contains(*m));
+        self.reunited.extend(view.members.iter().filter(|m| view.reunites(local, **m)));
         let next = view.coordinator();
         let ordered = view.subgroups.iter().map(View::coordinator).chain(former);
         self.former = ordered.filter(|m| *m != next).collect();
@@ -238,7 +244,12 @@ impl Sequencer {
         let Some(view) = self.view.clone() else { return };
         let next = view.coordinator();
         let early = core::mem::take(&mut self.delivering.early);
-        for (src, messages) in early {
+        for (src, mut messages) in early {
+            // What it ordered for the other side of a merge was delivered there before this view.
+            if let Some(Answer::Number(last)) = cx.ask_below(&Query::MergeBoundary(src)) {
+                let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
+                messages.extract_if(.., before).for_each(|m| settle(src, m.receipt, cx));
+            }
             if src == next {
                 self.deliver_all(src, messages, cx);
             } else if view.contains(src) {
@@ -332,8 +343,12 @@ impl Sequencer {
         if !awaited || !self.delivering.seen.note(sender, seqno) {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
+            if self.delivering.reunited.contains(&sender) {
+                cx.raise(Dir::Down, Event::DeliveredBeforeView);
+            }
             return false;
         }
+        self.delivering.reunited.remove(&sender);
         let wanted = returned.is_none_or(|r| !r.unwanted);
         self.counters.delivered += u64::from(wanted);
         wanted
@@ -355,7 +370,7 @@ fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
 }
 
 /// Who sent what `src` has ordered, and under which number of its own.
-fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
+pub(super) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
     let Some(Header::Sequencer(h)) = m.headers.get(ProtId::SEQUENCER) else { return None };
     let sender = if h.kind == SequencerKind::Bcast { src } else { unwrap(m)?.0 };
     Some((sender, h.seqno))

@@ -228,7 +228,7 @@ impl Sequencer {
             self.most_credit = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
         }
         self.uniform.leave_view(view, cx);
-        self.delivering.enter(former, view);
+        self.delivering.enter(former, view, local);
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
         self.deliver_view(before.as_deref(), view, cx);

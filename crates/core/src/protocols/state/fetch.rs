@@ -55,6 +55,8 @@ pub(super) struct Asking {
     pub(super) lasts: Duration,
     /// What the application had been given at the start.
     had: Digest,
+    /// The view that the application has.
+    view: Option<Arc<View>>,
     pub(super) step: Step,
     tried: Vec<StateAttempt>,
     pub(super) held: Held,
@@ -82,6 +84,13 @@ impl Step {
 }
 
 impl Fetch {
+    /// Whether the application does not know `sender` as a member yet, because the view that adds it
+    /// is held back.
+    pub(super) fn holds_view_of(&self, sender: Uuid) -> bool {
+        let Fetch::Asking(a) = self else { return false };
+        !a.view.as_ref().is_some_and(|v| v.contains(sender)) && a.held.has_view_with(sender)
+    }
+
     pub(super) fn held_messages(&self) -> u64 {
         match self {
             Fetch::Idle | Fetch::Waiting(_) => 0,
@@ -156,6 +165,7 @@ impl StateTransfer {
             until,
             lasts,
             had: own_digest(cx),
+            view: cx.group().view.clone(),
             step: Step::Pausing { again: None, until: cx.now },
             tried: Vec::new(),
             held: Held::default(),
@@ -391,7 +401,7 @@ impl StateTransfer {
         }
     }
 
-    /// Multicasts on their way up.
+    /// Multicasts on their way up, and unicasts that must follow a view that is held back.
     pub(super) fn hold(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let Fetch::Asking(a) = &mut self.fetch else {
             return self.leave_out(batch, cx);
@@ -422,7 +432,9 @@ impl StateTransfer {
         for item in held.into_items() {
             match item {
                 Item::Messages(mut batch) => {
-                    self.leave_out(&mut batch, cx);
+                    if batch.multicast {
+                        self.leave_out(&mut batch, cx);
+                    }
                     cx.deliver_up(batch);
                 }
                 Item::View(view) => cx.raise(Dir::Up, Event::View(view)),

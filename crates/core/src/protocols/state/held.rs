@@ -42,6 +42,11 @@ impl Held {
         }
     }
 
+    /// Whether a view that contains `member` is held.
+    pub(super) fn has_view_with(&self, member: Uuid) -> bool {
+        self.items.iter().any(|item| matches!(item, Item::View(v) if v.contains(member)))
+    }
+
     /// Bytes of messages without flow control.
     pub(super) fn exempt(&self) -> u64 {
         self.exempt

@@ -160,7 +160,7 @@ impl Protocol for StateTransfer {
             name: self.settings.dialect.name(),
             id: Some(self.settings.dialect.id()),
             interests: Interests {
-                up: Traffic::Multicast,
+                up: Traffic::Both,
                 events: true,
                 end_turn: true,
                 ..Interests::default()
@@ -184,7 +184,7 @@ impl Protocol for StateTransfer {
         if batch.marks().meets(Marks::of(self.settings.dialect.id())) {
             self.receive(batch, cx);
         }
-        if batch.multicast {
+        if batch.multicast || self.fetch.holds_view_of(batch.src) {
             self.hold(batch, cx);
         }
     }

@@ -27,6 +27,7 @@ impl ReliableMulticast {
             Event::MergeDigest(d) => {
                 for (m, pair) in d.iter() {
                     self.take_back(&[m], cx);
+                    let pair = self.repair.boundary_of(m, cx.group()).unwrap_or(pair);
                     let pair = self.heard.resumed(m, pair);
                     let behind = |s: &Sender| pair.delivered.wrapping_sub(s.window.delivered()) > 0;
                     if self.senders.get(&m).is_none_or(behind) {

@@ -310,6 +310,9 @@ impl Protocol for ReliableMulticast {
                 let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
                 Some(Answer::DeliveredAhead(ahead))
             }
+            Query::MergeBoundary(of) => {
+                self.repair.boundary_of(*of, group).map(|pair| Answer::Number(pair.delivered))
+            }
             Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
             Query::Unsent => self.unsent(group).map(Answer::Rest),

@@ -19,6 +19,7 @@
 //! ([`Trace::TailUnknown`]) and counts it. [`decision`] is the rule, [`payload`] what travels,
 //! [`decider`] and [`survivor`] the two parts that members play.
 
+mod boundaries;
 mod decider;
 mod decision;
 mod payload;
@@ -37,6 +38,7 @@ use crate::{
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use boundaries::Boundaries;
 use payload::Report;
 pub(crate) use payload::{Cut, Holding};
 pub(crate) use ranges::Ranges;
@@ -69,6 +71,7 @@ pub(super) struct Repair {
     gate: Gate,
     /// What the last synchronous change of the view came to: up to where each survivor is heard.
     together: Option<(ViewId, Vec<(Uuid, Cut)>)>,
+    boundaries: Option<Boundaries>,
     pub(super) counters: Counters,
 }
 
@@ -263,6 +266,9 @@ impl ReliableMulticast {
                 self.repair.frozen.insert(*m, Frozen { sender, cut: None });
             }
         }
+        if patience.is_some() && view.is_merge() {
+            self.repair.boundaries = Some(Boundaries::new(view, local, self.own.window.received()));
+        }
         self.repair.counters.runs += 1;
         self.repair.reports.retain(|_, (id, _)| id.id >= view.id.id);
         cx.trace(|| Trace::TailRepair { view: view.id, step: "frozen" });
@@ -318,6 +324,7 @@ impl ReliableMulticast {
         }
         // What another part of a merge has is never known; any other doubt is among the survivors.
         alike &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();
+        alike &= self.starts_at_boundaries(run.view.id);
         let agreed = self.deliver_together(&mut run, cx) && alike;
         for m in run.apart() {
             // It is a member again. What was decided is kept for those who ask late.

@@ -1,4 +1,4 @@
-//! What members tell each other about the last messages of somebody who is gone. These two payloads
+//! What members tell each other about the last messages of somebody who is gone. These payloads
 //! are ours and travel between tagged members only, under headers of STABLE; JGroups never sends
 //! bytes there.
 
@@ -12,8 +12,9 @@ use crate::wire::{
 use crate::{Message, Uuid, ViewId};
 use alloc::vec::Vec;
 
-/// The first byte of both payloads, which tells them from the others under this header.
+/// The first byte of reports and decisions, which tells them from the others under this header.
 const KIND: u8 = StablePayloadKind::TailRepair.to_wire();
+const BOUNDARY: u8 = StablePayloadKind::MergeBoundary.to_wire();
 /// A window without ranges and cut: identity, three numbers, two counts, a flag.
 const LEAST_WINDOW: usize = 16 + 24 + 4 + 1;
 const LEAST_CUT: usize = 16 + 8 + 2 + 1;
@@ -67,10 +68,20 @@ pub(super) struct Commit {
     pub(super) cuts: Vec<(Uuid, Cut)>,
 }
 
+/// The end of a member's multicasts before a synchronous merged view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Boundary {
+    /// The last sequence number that the member used before the view.
+    pub(super) last: i64,
+    /// The member also asks for the receiver's boundary.
+    pub(super) is_request: bool,
+}
+
 /// A payload that arrived.
 pub(super) enum Arrived {
     Report(ViewId, Report),
     Commit(ViewId, Commit),
+    Boundary(ViewId, Boundary),
 }
 
 impl Holding {
@@ -104,11 +115,16 @@ pub(super) fn commit(to: Uuid, view: ViewId, commit: &Commit) -> wire::Message {
     message(to, StableKind::Stability, view, commit)
 }
 
-/// Whether `m` is one of the two.
+/// Tells `to` where this member's multicasts of the merged view `view` begin.
+pub(super) fn boundary(to: Uuid, view: ViewId, boundary: Boundary) -> wire::Message {
+    let kind = if boundary.is_request { StableKind::Gossip } else { StableKind::Stability };
+    message(to, kind, view, &boundary)
+}
+
+/// Whether `m` carries a payload of this module.
 pub(super) fn is_ours(m: &Message) -> bool {
     matches!(m.headers.get(ProtId::STABLE), Some(Header::Stable(_)))
-        && m.body.as_bytes().and_then(|b| StablePayloadKind::of(b))
-            == Some(StablePayloadKind::TailRepair)
+        && matches!(m.body.as_bytes().and_then(|b| b.first()), Some(&(KIND | BOUNDARY)))
 }
 
 /// Reads a payload; `None` if it makes no sense.
@@ -116,6 +132,11 @@ pub(super) fn read(m: &Message) -> Option<Arrived> {
     let Some(Header::Stable(header)) = m.headers.get(ProtId::STABLE) else { return None };
     let view = ViewId::from_wire(header.view.as_ref()?)?;
     let bytes = m.body.as_bytes()?.clone();
+    if let Some((&BOUNDARY, number)) = bytes.split_first() {
+        let last = Some(i64::from_be_bytes(number.try_into().ok()?)).filter(|n| *n >= 0)?;
+        let is_request = header.kind == StableKind::Gossip;
+        return Some(Arrived::Boundary(view, Boundary { last, is_request }));
+    }
     match header.kind {
         StableKind::Gossip => Report::from_bytes(bytes).ok().map(|r| Arrived::Report(view, r)),
         StableKind::Stability => Commit::from_bytes(bytes).ok().map(|c| Arrived::Commit(view, c)),
@@ -191,6 +212,13 @@ impl Decode for Report {
             report.own = Some(Own { sent, with });
         }
         Ok(report)
+    }
+}
+
+impl Encode for Boundary {
+    fn encode(&self, w: &mut impl Writer) {
+        w.u8(BOUNDARY);
+        w.i64(self.last);
     }
 }
 

@@ -29,11 +29,10 @@ impl ReliableMulticast {
             if !payload::is_ours(m) {
                 return true;
             }
-            if !self.repair.is_party(src, cx) || !tag::repairs_tails(src) {
-                cx.drop_from_peer(DropReason::NotAMember, Some(src));
-                return false;
-            }
+            let is_party = self.repair.is_party(src, cx) && tag::repairs_tails(src);
             match payload::read(m) {
+                Some(Arrived::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
+                _ if !is_party => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
                 Some(Arrived::Report(view, r)) => self.receive_report(src, view, r, cx),
                 Some(Arrived::Commit(view, c)) => self.receive_commit(src, view, &c, cx),
                 None => cx.drop_from_peer(DropReason::Malformed, Some(src)),

@@ -194,7 +194,8 @@ impl ReliableMulticast {
     /// where they do not agree on it.
     pub(super) fn has_all_of_survivors(&self) -> bool {
         let together = self.repair.run.as_ref().is_some_and(|r| r.synchrony.is_some());
-        !together || self.repair.decided().is_some() && self.incomplete().is_empty()
+        let decided = self.repair.decided().is_some() && !self.repair.awaits_boundaries();
+        !together || decided && self.incomplete().is_empty()
     }
 
     /// The survivors of which something is missing.
@@ -231,6 +232,12 @@ impl ReliableMulticast {
     /// Does what is due in a synchronous change.
     pub(super) fn proceed_together(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
+        let timed_out = self.repair.run.as_ref().is_some_and(|run| {
+            run.synchrony.as_ref().is_some_and(|s| {
+                cx.now >= run.since + s.patience || s.collects_until.is_some_and(|at| cx.now >= at)
+            })
+        });
+        self.request_boundaries(timed_out, cx);
         let Some(run) = &self.repair.run else { return };
         let Some(synchrony) = &run.synchrony else { return };
         let (patience, waited) = (synchrony.patience, cx.now.since(run.since));

@@ -1,6 +1,6 @@
 //! What travels, what hostile bytes do, and who is told what.
 
-use super::payload::{Arrived, Commit, Cut, Holding, Own, Report};
+use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
 use super::ranges::Ranges;
 use super::*;
 use crate::protocols::reliable::Nakack2Config;
@@ -119,7 +119,7 @@ fn decisions(s: &mut Solo) -> Vec<Commit> {
     let ours = s.sent().into_iter().map(Message::from).filter(payload::is_ours);
     ours.filter_map(|m| match payload::read(&m) {
         Some(Arrived::Commit(_, c)) => Some(c),
-        Some(Arrived::Report(..)) | None => None,
+        Some(Arrived::Report(..) | Arrived::Boundary(..)) | None => None,
     })
     .collect()
 }
@@ -192,8 +192,24 @@ fn who_is_left_alone_by_the_replacing_view_asks_nobody_about_the_tail_later() {
     let ours = s.sent().into_iter().map(Message::from).filter(payload::is_ours);
     let reports = ours.filter_map(|m| match payload::read(&m) {
         Some(Arrived::Report(_, r)) => Some(r),
-        Some(Arrived::Commit(..)) | None => None,
+        Some(Arrived::Commit(..) | Arrived::Boundary(..)) | None => None,
     });
     let of: Vec<Vec<Uuid>> = reports.map(|r| r.windows.iter().map(|w| w.of).collect()).collect();
     assert_eq!(of, [[survivor(5)]]);
+}
+
+#[test]
+fn a_merge_boundary_is_encoded_as_documented_and_malformed_ones_are_rejected() {
+    let view = crate::testkit::view(7, &[1, 2]);
+    for is_request in [false, true] {
+        let boundary = Boundary { last: 258, is_request };
+        let mut m = crate::Message::from(payload::boundary(view.members[1], view.id, boundary));
+        assert_eq!(m.body.as_bytes().unwrap()[..], [4, 0, 0, 0, 0, 0, 0, 1, 2]);
+        let read = payload::read(&m);
+        assert!(matches!(read, Some(Arrived::Boundary(id, b)) if (id, b) == (view.id, boundary)));
+        for malformed in [&[4, 1, 2][..], &[4, 255, 0, 0, 0, 0, 0, 0, 0], &[4; 10]] {
+            m.body = crate::wire::Body::bytes(malformed.to_vec());
+            assert!(payload::read(&m).is_none());
+        }
+    }
 }

@@ -1,0 +1,106 @@
+//! Where each sender's multicasts of a synchronous merged view begin (decision 059).
+//!
+//! The merge digest is collected before the members stop sending, so it also admits multicasts that
+//! their senders' side delivers before the merged view. Members that a merge reunites therefore tell
+//! each other the last sequence number that they used before it, and their windows start there.
+
+use super::super::ReliableMulticast;
+use super::payload::{self, Boundary};
+use super::ranges::after;
+use crate::wire::SeqnoPair;
+use crate::{Cx, DropReason, Group, Uuid, View, ViewId};
+use alloc::collections::{BTreeMap, BTreeSet};
+
+/// The boundaries of the last synchronous merged view that this member accepted.
+///
+/// They outlive the installation of the view, because a slower member may still ask for ours.
+#[derive(Debug)]
+pub(super) struct Boundaries {
+    view: ViewId,
+    /// The last sequence number that this member used before the view.
+    own: i64,
+    known: BTreeMap<Uuid, i64>,
+    missing: BTreeSet<Uuid>,
+    /// The view no longer waits for `missing`.
+    timed_out: bool,
+}
+
+impl Boundaries {
+    pub(super) fn new(view: &View, local: Uuid, own: i64) -> Self {
+        let missing = view.members.iter().copied().filter(|m| view.reunites(local, *m)).collect();
+        Self { view: view.id, own, known: BTreeMap::new(), missing, timed_out: false }
+    }
+}
+
+impl super::Repair {
+    /// The boundaries of the pending view, if that is a synchronous merged view.
+    fn pending_boundaries(&self) -> Option<&Boundaries> {
+        let view = self.run.as_ref()?.view.id;
+        self.boundaries.as_ref().filter(|b| b.view == view)
+    }
+
+    /// Whether the pending view waits for a member of another subgroup.
+    pub(super) fn awaits_boundaries(&self) -> bool {
+        self.pending_boundaries().is_some_and(|b| !b.timed_out && !b.missing.is_empty())
+    }
+
+    /// Where the window of `member` starts in the installed view, if that is a merged view.
+    pub(in super::super) fn boundary_of(&self, member: Uuid, group: &Group) -> Option<SeqnoPair> {
+        let installed = group.view.as_ref()?.id;
+        let last = *self.boundaries.as_ref().filter(|b| b.view == installed)?.known.get(&member)?;
+        Some(SeqnoPair { delivered: last, received: last })
+    }
+}
+
+impl ReliableMulticast {
+    /// Asks the members whose boundary is missing, or gives up on them if `timed_out`.
+    pub(super) fn request_boundaries(&mut self, timed_out: bool, cx: &mut Cx<'_>) {
+        let waits = self.repair.awaits_boundaries();
+        let Some(boundaries) = self.repair.boundaries.as_mut().filter(|_| waits) else { return };
+        if timed_out {
+            boundaries.timed_out = true;
+            return self.complete(cx);
+        }
+        let request = Boundary { last: boundaries.own, is_request: true };
+        for member in &boundaries.missing {
+            cx.send_down(payload::boundary(*member, boundaries.view, request));
+        }
+    }
+
+    /// A request that arrives before this member has accepted the view is dropped: our own request
+    /// will carry the answer.
+    pub(super) fn receive_boundary(
+        &mut self,
+        src: Uuid,
+        view: ViewId,
+        theirs: Boundary,
+        cx: &mut Cx<'_>,
+    ) {
+        let waited = self.repair.awaits_boundaries();
+        let reunited = |b: &&mut Boundaries| {
+            b.view == view && (b.missing.contains(&src) || b.known.contains_key(&src))
+        };
+        let Some(boundaries) = self.repair.boundaries.as_mut().filter(reunited) else {
+            return cx.drop_from_peer(DropReason::Stale, Some(src));
+        };
+        if theirs.is_request {
+            let reply = Boundary { last: boundaries.own, is_request: false };
+            cx.send_down(payload::boundary(src, view, reply));
+        }
+        if boundaries.missing.remove(&src) {
+            boundaries.known.insert(src, theirs.last);
+        }
+        if waited && !self.repair.awaits_boundaries() {
+            self.complete(cx);
+        }
+    }
+
+    /// Whether every reunited member's window will start exactly at its boundary in `view`.
+    pub(super) fn starts_at_boundaries(&self, view: ViewId) -> bool {
+        let overrun = |(member, last): (&Uuid, &i64)| {
+            self.repair.window(*member).is_some_and(|w| after(w.delivered(), *last))
+        };
+        let boundaries = self.repair.boundaries.as_ref().filter(|b| b.view == view);
+        boundaries.is_none_or(|b| b.missing.is_empty() && !b.known.iter().any(overrun))
+    }
+}
