@@ -85,9 +85,14 @@ pub(crate) enum Command {
     Chat(ChatArgs),
     /// Send lines, a file or generated messages to a cluster.
     ///
+    /// Exits with 0 only if every addressed member has confirmed the data. Exit code 5: a member
+    /// left, was excluded, failed or did not confirm in time; the output names it.
+    ///
     /// Example: echo hello | rgroups send demo --members 2
     Send(SendArgs),
     /// Print or store what a cluster sends.
+    ///
+    /// A message is confirmed to its sender only after it has been written.
     ///
     /// Example: rgroups recv demo --count 10
     Recv(RecvArgs),
@@ -254,7 +259,7 @@ pub(crate) struct StateGetArgs {
     pub(crate) cluster: String,
     /// Where to; `-` is standard output.
     pub(crate) file: PathBuf,
-    /// Ask this member, by its name; default: the members in turn until one gives it.
+    /// Ask this member, by its name or address; default: the members in turn until one gives it.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) from: Option<String>,
     /// How long the transfer may take.
@@ -326,7 +331,7 @@ pub(crate) struct SendArgs {
     /// Size of generated messages in bytes.
     #[arg(long, default_value_t = 100, requires = "count")]
     pub(crate) size: usize,
-    /// Send to this member only, by its name.
+    /// Send to this member only, by its name or address.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
     /// Wait until the view has so many members before sending.
@@ -352,6 +357,10 @@ pub(crate) struct RecvArgs {
     /// Write the payload of the messages to this file, one after the other.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+    /// Write each payload unchanged and follow it with a newline, which reproduces the lines
+    /// that `send` read.
+    #[arg(long, conflicts_with = "summary")]
+    pub(crate) raw: bool,
     /// Print no messages, only the summary (count, bytes, SHA-256 over all payloads in order).
     #[arg(long)]
     pub(crate) summary: bool,

@@ -4,7 +4,7 @@
 use crate::args::ChatArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output};
+use crate::{confirmation, join, output};
 use rgroups::{Channel, Event, Message, ObjectValue};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -56,7 +56,7 @@ async fn show(ch: &Channel, ev: &Event, json: bool) {
                 output::line(&format!("** view {}", output::view(ch, v)));
             }
         }
-        Event::Message(m) => {
+        Event::Message(m) if !confirmation::is_request(m) => {
             let from = m.source().map(|s| output::member(ch, s)).unwrap_or_default();
             if json {
                 output::object("message", json!({"from": from, "text": output::text(m)}));

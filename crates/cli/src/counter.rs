@@ -3,7 +3,7 @@
 use crate::args::{CounterAction, CounterArgs};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output, send};
+use crate::{join, members, output};
 use rgroups::{Counter, CounterError, Diagnose};
 use serde_json::json;
 use std::time::Duration;
@@ -16,12 +16,12 @@ pub(crate) async fn run(a: &CounterArgs, json: bool) -> Result<u8, Failure> {
     let asked = asked(a)?;
     let mut signals = Signals::new()?;
     let s = &a.shared;
-    let (ch, mut events) = join::join_on_top(&s.cluster, &s.join, "COUNTER").await?;
+    let (ch, events) = join::join_on_top(&s.cluster, &s.join, "COUNTER").await?;
+    // Tells senders that this member does not receive messages.
+    drop(events);
     let outcome = tokio::select! {
         code = async {
-            send::wait_for_members(s.members, s.join.timeout, &ch, &mut events).await?;
-            // What others send is not for us, and must not wait for us either.
-            tokio::spawn(async move { while events.next().await.is_some() {} });
+            members::wait_for(s.members, s.join.timeout, &ch).await?;
             let counter = ch.counter(&a.counter).initially(a.initial).timeout(a.within);
             ask(&counter, asked, json).await.map_err(|e| failed(&a.counter, &e))
         } => code,

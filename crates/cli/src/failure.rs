@@ -2,6 +2,7 @@
 
 use rgroups::{ConfigError, ConfigReport, Diagnose, Finding, Severity};
 use serde_json::{Value, json};
+use std::io::Write;
 
 /// The end of a command that did not do what it was asked to.
 #[derive(Debug)]
@@ -96,7 +97,8 @@ impl Failure {
             if self.report.is_some() {
                 e["error"]["findings"] = all.map(finding).collect();
             }
-            println!("{e}");
+            // The failure may be that standard output cannot be written.
+            let _ = writeln!(std::io::stdout(), "{e}");
         }
         if let Some(report) = &self.report {
             // Notes are for `config check`.

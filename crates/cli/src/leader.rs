@@ -17,9 +17,9 @@ const NOBODY: u8 = 5;
 /// Runs the command.
 pub(crate) async fn run(a: &LeaderArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
-    let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
-    // What others send is not for us, and must not wait for us either.
-    tokio::spawn(async move { while events.next().await.is_some() {} });
+    let (ch, events) = join::join(&a.cluster, &a.join).await?;
+    // Tells senders that this member does not receive messages.
+    drop(events);
     let mut leaders = ch.leader();
     let decided_by = Instant::now() + DECIDED_WITHIN;
     let code = loop {

@@ -6,21 +6,38 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Writes a line to standard output; a closed pipe ends the program quietly, as `cat` would.
+/// Writes a line to standard output. A closed pipe ends the program quietly, as it ends `cat`;
+/// any other error is reported and ends it with exit code 1.
 pub(crate) fn line(text: &str) {
     let mut out = anstream::stdout().lock();
-    if writeln!(out, "{text}").and_then(|()| out.flush()).is_err() {
-        std::process::exit(0);
+    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+        Ok(()) => {}
+        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(e) => {
+            let _ = writeln!(std::io::stderr(), "error: cannot write to standard output: {e}");
+            std::process::exit(1);
+        }
     }
 }
 
 /// Writes one object of a stream: schema, time stamp and type first.
 pub(crate) fn object(kind: &str, fields: Value) {
+    line(&object_line(kind, fields));
+}
+
+/// Returns the line that [`object`] writes.
+pub(crate) fn object_line(kind: &str, fields: Value) -> String {
     let mut o = json!({"schema": 1, "ts": timestamp(), "type": kind});
     if let (Some(o), Value::Object(fields)) = (o.as_object_mut(), fields) {
         o.extend(fields);
     }
-    line(&o.to_string());
+    o.to_string()
+}
+
+/// Returns `bytes` in lowercase hexadecimal.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 /// Text of a peer, safe to show: control characters and the like are escaped.
@@ -33,7 +50,7 @@ pub(crate) fn payload(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(t) if bytes.len() <= 4096 => escaped(t),
         Ok(_) | Err(_) => {
-            let head: String = bytes.iter().take(16).map(|b| format!("{b:02x}")).collect();
+            let head = hex(&bytes[..bytes.len().min(16)]);
             format!("<{} bytes: {head}{}>", bytes.len(), if bytes.len() > 16 { "…" } else { "" })
         }
     }
@@ -79,10 +96,15 @@ pub(crate) async fn named(ch: &Channel, v: &View) {
 /// What is said of the view: `** primary: yes (view 3)`.
 pub(crate) fn primacy(view: ViewId, primacy: Primacy, json: bool) {
     if json {
-        object("primary", json!({"view": view.id, "primary": primacy.to_string()}));
+        object("primary", primacy_json(view, primacy));
     } else {
         line(&format!("** primary: {primacy} (view {})", view.id));
     }
+}
+
+/// Returns the primacy of a view as JSON fields.
+pub(crate) fn primacy_json(view: ViewId, primacy: Primacy) -> Value {
+    json!({"view": view.id, "primary": primacy.to_string()})
 }
 
 /// `[A|2] (3) [A, B, C]`, with `MergeView::` in front of merge views.

@@ -3,18 +3,20 @@
 use crate::args::{Awaited, RequestArgs};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output, send, values};
+use crate::{join, members, output, values};
 use rgroups::rpc::{CallOptions, Dispatcher, JavaClass, Responses, RpcError, ValueCall};
-use rgroups::{Address, Channel, Diagnose, Events, ObjectValue};
+use rgroups::{Address, Channel, Diagnose, ObjectValue};
 use serde_json::json;
 
 /// Runs the command.
 pub(crate) async fn run(a: &RequestArgs, json: bool) -> Result<u8, Failure> {
     let call = call(&a.method, &a.args)?;
     let mut signals = Signals::new()?;
-    let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
+    let (ch, events) = join::join(&a.cluster, &a.join).await?;
+    // Tells senders that this member does not receive messages.
+    drop(events);
     let outcome = tokio::select! {
-        code = request(a, call, json, &ch, &mut events) => code,
+        code = request(a, call, json, &ch) => code,
         code = signals.next() => Ok(code),
     };
     leave(ch, &mut signals).await;
@@ -36,11 +38,10 @@ async fn request(
     call: ValueCall,
     json: bool,
     ch: &Channel,
-    events: &mut Events,
 ) -> Result<u8, Failure> {
-    send::wait_for_members(a.members, a.join.timeout, ch, events).await?;
+    members::wait_for(a.members, a.join.timeout, ch).await?;
     let to = match &a.to {
-        Some(name) => vec![send::member_named(name, ch).await?],
+        Some(name) => vec![members::resolve(ch, name).await?],
         None => {
             output::named(ch, &ch.view()).await;
             ch.view().members().iter().copied().filter(|m| *m != ch.address()).collect()

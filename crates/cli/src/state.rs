@@ -4,10 +4,10 @@
 use crate::args::{StateAction, StateArgs, StateGetArgs, StatePutArgs};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output};
+use crate::{join, members, output};
 use bytes::BytesMut;
 use rgroups::{
-    Address, Channel, Diagnose, Event, Events, StateError, StatePart, StateReader, StateResponder,
+    Channel, Diagnose, Event, Events, StateError, StatePart, StateReader, StateResponder,
 };
 use serde_json::json;
 use std::fs::File;
@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 
-/// How long the names of members may be unknown.
-const NAMES_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of the file that are read at once.
 const PIECE: usize = 256_000;
 /// How often progress is told: on a terminal, and as JSON.
@@ -48,7 +46,7 @@ async fn get(a: &StateGetArgs, json: bool) -> Result<u8, Failure> {
 
 async fn fetch(a: &StateGetArgs, ch: &Channel, json: bool) -> Result<u8, Failure> {
     let from = match &a.from {
-        Some(name) => Some(member_named(ch, name).await?),
+        Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
     let mut reader = ch.fetch_state_stream(from, a.within).map_err(|e| refused(&e))?;
@@ -210,23 +208,6 @@ fn refused(e: &StateError) -> Failure {
         Some(hint) => f.coded(e.code()).hint(hint),
         None => f.coded(e.code()),
     }
-}
-
-async fn member_named(ch: &Channel, name: &str) -> Result<Address, Failure> {
-    let find = || {
-        let named = |m: &&Address| ch.name_of(**m).as_deref() == Some(name);
-        ch.view().members().iter().find(named).copied()
-    };
-    let search = async {
-        loop {
-            if let Some(m) = find() {
-                return m;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let missing = || Failure::run(format!("no member is named {name:?}"));
-    tokio::time::timeout(NAMES_WITHIN, search).await.map_err(|_| missing())
 }
 
 async fn put(a: &StatePutArgs, json: bool) -> Result<u8, Failure> {

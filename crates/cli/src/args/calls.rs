@@ -13,7 +13,7 @@ pub(crate) struct RequestArgs {
     pub(crate) method: String,
     /// Its arguments: text, or int:5, long:5, double:0.5, bool:true, bytes:0aff, null:.
     pub(crate) args: Vec<String>,
-    /// Call this member only, by its name, instead of all others.
+    /// Call this member only, by its name or address, instead of all others.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) to: Option<String>,
     /// Whose answers are awaited.

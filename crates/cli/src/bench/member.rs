@@ -6,7 +6,7 @@ use super::machine;
 use super::process::{orders, tell};
 use super::team::in_order;
 use crate::args::{BenchMemberArgs, Transport};
-use crate::join;
+use crate::{join, members};
 use bytes::{Bytes, BytesMut};
 use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Event, Events, Message};
 use std::time::{Duration, Instant};
@@ -74,11 +74,11 @@ pub(super) async fn await_members(
     while ch.view().members().len() < n {
         events.next().await.ok_or("the channel closed")?;
     }
-    let view = ch.view();
-    ch.names_known(&view).await;
-    let place = |i| view.members().iter().copied().find(|m| ch.name_of(*m) == Some(name(i)));
-    let members = (0..n).map(|i| place(i).ok_or(format!("{} is not in the view", name(i))));
-    members.collect()
+    let mut addresses = Vec::new();
+    for i in 0..n {
+        addresses.push(members::resolve(ch, &name(i)).await.map_err(|e| e.message().to_owned())?);
+    }
+    Ok(addresses)
 }
 
 async fn take_part(

@@ -6,7 +6,7 @@ mod run;
 use crate::args::{LockAction, LockArgs, LockShowArgs};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output, send};
+use crate::{join, members, output};
 use rgroups::{Channel, Diagnose, LockError, LockHolder, LockStatus};
 use serde_json::json;
 use std::time::Duration;
@@ -22,12 +22,12 @@ pub(crate) async fn run(a: &LockArgs, json: bool) -> Result<u8, Failure> {
 async fn show(a: &LockShowArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let s = &a.shared;
-    let (ch, mut events) = join::join_on_top(&s.cluster, &s.join, "LOCK").await?;
+    let (ch, events) = join::join_on_top(&s.cluster, &s.join, "LOCK").await?;
+    // Tells senders that this member does not receive messages.
+    drop(events);
     let outcome = tokio::select! {
         code = async {
-            send::wait_for_members(s.members, s.join.timeout, &ch, &mut events).await?;
-            // What others send is not for us, and must not wait for us either.
-            tokio::spawn(async move { while events.next().await.is_some() {} });
+            members::wait_for(s.members, s.join.timeout, &ch).await?;
             let status = ch.lock(&a.lock).status(a.within).await;
             let status = status.map_err(|e| failed(&a.lock, &e))?;
             output::named(&ch, &ch.view()).await;

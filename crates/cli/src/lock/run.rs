@@ -5,7 +5,7 @@ use super::{failed, in_words};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::{join, output, send};
+use crate::{join, members, output};
 use rgroups::{Channel, Diagnose, LockError, LockGuard, LockLoss};
 use std::time::Duration;
 
@@ -29,13 +29,13 @@ pub(super) async fn run(a: &LockRunArgs) -> Result<u8, Failure> {
         joined = join::join_on_top(&s.cluster, &s.join, "LOCK") => joined,
         code = signals.next() => return Ok(code),
     };
-    let (ch, mut events) = joined.map_err(not_connected)?;
+    let (ch, events) = joined.map_err(not_connected)?;
+    // Tells senders that this member does not receive messages.
+    drop(events);
     let obtained = tokio::select! {
         obtained = async {
-            let enough = send::wait_for_members(s.members, s.join.timeout, &ch, &mut events);
+            let enough = members::wait_for(s.members, s.join.timeout, &ch);
             enough.await.map_err(not_connected)?;
-            // What others send is not for us, and must not wait for us either.
-            tokio::spawn(async move { while events.next().await.is_some() {} });
             obtain(a, &ch).await
         } => obtained,
         code = signals.next() => {

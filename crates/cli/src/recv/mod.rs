@@ -1,0 +1,204 @@
+//! `recv`: prints, stores or sums up the messages of a cluster.
+//!
+//! A message is acknowledged when the next event is requested, so events are requested only after
+//! the previous ones have been written. See
+//! `docs/decisions/062-send-and-recv-confirm-end-to-end.md`.
+
+mod pace;
+mod printer;
+mod sink;
+mod stop;
+
+use crate::args::RecvArgs;
+use crate::failure::Failure;
+use crate::totals::Totals;
+use crate::{confirmation, join, output};
+use bytes::Bytes;
+use pace::Pace;
+use printer::Printer;
+use rgroups::{Address, Channel, Event, Events, Message};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+use stop::{Reason, Stop};
+use tokio::time::{Instant, timeout_at};
+
+/// The largest number of events that are written together.
+const BATCH: usize = 256;
+
+/// How long to stay in the group at the end, so that the last acknowledgements precede the leave.
+const MIN_LINGER: Duration = Duration::from_millis(300);
+
+/// How long to stay after the last `--count` message if a sender has yet to request confirmation.
+const MAX_LINGER: Duration = Duration::from_secs(3);
+
+/// Runs the command.
+pub(crate) async fn run(args: &RecvArgs, json: bool) -> Result<u8, Failure> {
+    if args.raw && json && args.out.is_none() {
+        return Err(Failure::usage("--raw and --json cannot both write to standard output")
+            .hint("add --out FILE"));
+    }
+    let mut stop = Stop::new()?;
+    let printer = Printer::open(args, json).map_err(|e| Failure::run(e.to_string()))?;
+    let (ch, events) = join::join(&args.cluster, &args.join).await?;
+    stop.start_timer(args);
+    let mut receiver = Receiver {
+        args,
+        ch: ch.clone(),
+        events,
+        printer,
+        stop,
+        totals: BTreeMap::new(),
+        unconfirmed: BTreeSet::new(),
+        first_message: None,
+    };
+    let outcome = receiver.run().await;
+    // `receiver` outlives the leave: dropping its `Events` earlier would tell senders that this
+    // member never wanted their messages.
+    if let Err(e) = ch.close().await {
+        tracing::warn!("{e}");
+    }
+    match outcome {
+        Ok(code) | Err(Abort::Blocked(Reason::Signal(code))) => Ok(code),
+        // Standard error may be the pipe that is blocked, so only the exit code reports this.
+        Err(Abort::Blocked(Reason::Deadline)) => Ok(5),
+        Err(Abort::Write(e)) if e.kind() == io::ErrorKind::BrokenPipe => Ok(0),
+        Err(Abort::Write(e)) => Err(Failure::run(e.to_string())),
+        Err(Abort::Closed) => Err(Failure::run("the channel closed")),
+    }
+}
+
+/// Why the command ends without acknowledging the messages that it holds.
+enum Abort {
+    Write(io::Error),
+    /// The output still blocked after the command was told to stop.
+    Blocked(Reason),
+    Closed,
+}
+
+struct Receiver<'a> {
+    args: &'a RecvArgs,
+    ch: Channel,
+    events: Events,
+    printer: Printer,
+    stop: Stop,
+    totals: BTreeMap<Address, Totals>,
+    /// Senders that have not requested confirmation since their last message.
+    unconfirmed: BTreeSet<Address>,
+    first_message: Option<Instant>,
+}
+
+impl Receiver<'_> {
+    /// Returns the exit code.
+    async fn run(&mut self) -> Result<u8, Abort> {
+        let stopped = self.receive().await?;
+        let seconds = self.first_message.map_or(0.0, |first| first.elapsed().as_secs_f64());
+        for (sender, totals) in &self.totals {
+            self.printer.summary(&output::member(&self.ch, *sender), totals, seconds);
+        }
+        self.linger(if stopped.is_none() { MAX_LINGER } else { MIN_LINGER }).await;
+        self.flush().await?;
+        Ok(match stopped {
+            Some(Reason::Signal(code)) => code,
+            Some(Reason::Deadline) if self.args.count.is_some() => 5,
+            Some(Reason::Deadline) | None => 0,
+        })
+    }
+
+    /// Writes messages until `--count` is reached (`None`) or the command is told to stop.
+    async fn receive(&mut self) -> Result<Option<Reason>, Abort> {
+        let mut remaining = self.args.count.unwrap_or(u64::MAX);
+        let mut pace = self.args.rate.map(Pace::new);
+        let mut batch = Vec::new();
+        while remaining > 0 {
+            let limit = if pace.is_some() { 1 } else { remaining.min(BATCH as u64) as usize };
+            tokio::select! {
+                biased;
+                reason = self.stop.wait() => return Ok(Some(reason)),
+                taken = self.events.next_batch(&mut batch, limit) => if taken == 0 {
+                    return Err(Abort::Closed);
+                },
+            }
+            let mut bytes = 0;
+            for event in batch.drain(..) {
+                if let Event::Message(message) = &event {
+                    if let Some(size) = self.accept(message) {
+                        remaining -= 1;
+                        bytes += size;
+                    }
+                } else {
+                    self.printer.event(&self.ch, &event).await;
+                }
+            }
+            self.flush().await?;
+            if let Some(pace) = pace.as_mut().filter(|_| remaining > 0) {
+                tokio::select! {
+                    () = pace.wait(bytes) => {}
+                    reason = self.stop.wait() => return Ok(Some(reason)),
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds a message to the output and returns its size, unless it is not data.
+    fn accept(&mut self, message: &Message) -> Option<usize> {
+        let sender = message.source().filter(|s| self.args.own || *s != self.ch.address())?;
+        if confirmation::is_request(message) {
+            self.note_request(sender, message);
+            return None;
+        }
+        let payload = message.bytes().cloned();
+        let payload = payload.unwrap_or_else(|| Bytes::from(output::text(message)));
+        self.first_message.get_or_insert_with(Instant::now);
+        self.totals.entry(sender).or_default().add(&payload);
+        if sender.is_rgroups() {
+            self.unconfirmed.insert(sender);
+        }
+        self.printer.message(|| output::member(&self.ch, sender), &payload);
+        Some(payload.len())
+    }
+
+    fn note_request(&mut self, sender: Address, request: &Message) {
+        if !confirmation::is_probe(request) {
+            self.unconfirmed.remove(&sender);
+        }
+    }
+
+    async fn flush(&mut self) -> Result<(), Abort> {
+        tokio::select! {
+            biased;
+            written = self.printer.flush() => written.map_err(Abort::Write),
+            reason = self.stop.wait_with_grace() => Err(Abort::Blocked(reason)),
+        }
+    }
+
+    /// Answers the senders' confirmation requests before leaving, for at most `limit`. Messages
+    /// that arrive now are not written, so they are reported to their senders as failed.
+    async fn linger(&mut self, limit: Duration) {
+        let start = Instant::now();
+        let mut deadline = start + MIN_LINGER;
+        loop {
+            let until = if self.unconfirmed.is_empty() { deadline } else { start + limit };
+            match timeout_at(until, self.events.next()).await {
+                Ok(Some(Event::Message(message))) => {
+                    let Some(sender) = message.source() else { continue };
+                    if confirmation::is_request(&message) {
+                        self.note_request(sender, &message);
+                        deadline = (Instant::now() + MIN_LINGER).min(start + limit);
+                    } else {
+                        self.events.fail();
+                        self.unconfirmed.remove(&sender);
+                    }
+                }
+                Ok(Some(Event::View(view))) => self.unconfirmed.retain(|s| view.contains(*s)),
+                Ok(Some(_)) => {}
+                Ok(None) | Err(_) => return,
+            }
+            // `timeout_at` never expires while events are ready.
+            if Instant::now() >= until {
+                return;
+            }
+        }
+    }
+}

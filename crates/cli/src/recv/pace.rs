@@ -1,0 +1,29 @@
+//! The rate limit of `recv --rate`.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The longest delay of a timer that is compensated for.
+const MAX_TIMER_DELAY: Duration = Duration::from_millis(100);
+
+/// Spaces messages so that no more than a given number of bytes per second are consumed.
+pub(super) struct Pace {
+    bytes_per_second: u64,
+    next: Option<Instant>,
+}
+
+impl Pace {
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        Self { bytes_per_second, next: None }
+    }
+
+    /// Waits for as long as `bytes` take at this rate.
+    pub(super) async fn wait(&mut self, bytes: usize) {
+        let now = Instant::now();
+        // Catch up after a late timer, but not after a pause of the sender.
+        let start = self.next.map_or(now, |next| next.max(now - MAX_TIMER_DELAY));
+        let next = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        self.next = Some(next);
+        tokio::time::sleep_until(next).await;
+    }
+}

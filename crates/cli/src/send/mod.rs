@@ -1,0 +1,84 @@
+//! `send`: transmits lines, a file or generated messages, and reports which members have them.
+//!
+//! The design is described in `docs/decisions/062-send-and-recv-confirm-end-to-end.md`.
+
+mod input;
+mod recipients;
+mod summary;
+mod tracker;
+
+use crate::args::SendArgs;
+use crate::failure::Failure;
+use crate::signals::{Signals, leave};
+use crate::totals::Totals;
+use crate::{join, members};
+use input::Input;
+use recipients::Status;
+use rgroups::{Channel, Message, SendError};
+use std::time::{Duration, Instant};
+use summary::Summary;
+use tracker::Tracker;
+
+/// How long to stay in a group with other senders after the transfer. They must learn that this
+/// member does not receive before it leaves, or they would report it as a lost receiver.
+const LINGER: Duration = Duration::from_millis(300);
+
+/// Runs the command.
+pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
+    let mut signals = Signals::new()?;
+    let input = Input::open(args)?;
+    let (ch, events) = join::join(&args.cluster, &args.join).await?;
+    // Tells other senders that this member does not receive.
+    drop(events);
+    let send_and_report = async {
+        let summary = transfer(args, input, &ch).await?;
+        summary.print(json);
+        if summary.with_status(Status::NotReceiving).next().is_some() {
+            tokio::time::sleep(LINGER).await;
+        }
+        Ok(if summary.is_success() { 0 } else { 5 })
+    };
+    let outcome = tokio::select! {
+        outcome = send_and_report => outcome,
+        code = signals.next() => Ok(code),
+    };
+    let delivered = leave(ch, &mut signals).await;
+    outcome.map(|code| if code == 0 && !delivered { 1 } else { code })
+}
+
+async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Summary, Failure> {
+    members::wait_for(args.members, args.join.timeout, ch).await?;
+    let to = match &args.to {
+        Some(name) => Some(members::resolve(ch, name).await?),
+        None => None,
+    };
+    let start = Instant::now();
+    let tracker = Tracker::start(ch, to, args.confirm);
+    let mut totals = Totals::default();
+    while let Some(payload) = input.next().await? {
+        let message = match to {
+            Some(member) => Message::unicast(member, payload.clone()),
+            None => Message::multicast(payload.clone()),
+        };
+        match ch.send(message).await {
+            Ok(()) => {
+                tracker.message_sent();
+                totals.add(&payload);
+            }
+            Err(SendError::NotMember(_)) => {
+                // The only recipient is gone. Counting the message makes the tracker report that.
+                tracker.message_sent();
+                break;
+            }
+            Err(e) => return Err(Failure::run(e.to_string())),
+        }
+    }
+    let members = tracker.finish().await?;
+    Ok(Summary {
+        totals,
+        elapsed: start.elapsed(),
+        members,
+        unicast: to.is_some(),
+        confirm_timeout: args.confirm,
+    })
+}

@@ -1,0 +1,210 @@
+//! Tracks which members a transfer addresses and how much of it each has confirmed.
+//!
+//! The outcome of the last confirmation request is not enough: it says nothing about members that
+//! were excluded, or excluded and merged back, before that request.
+
+use rgroups::Address;
+use std::collections::BTreeMap;
+
+/// A member's answer to a confirmation request or probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// It has consumed this many messages; `None` answers a probe, which covers no message.
+    Acknowledged(Option<u64>),
+    /// It could not process a message.
+    Failed,
+    /// It does not receive messages.
+    NotReceiving,
+}
+
+/// The result of a transfer for one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    /// It confirmed every message.
+    Confirmed,
+    /// It joined during the transfer and confirmed every message from then on.
+    JoinedLate,
+    /// It does not receive messages.
+    NotReceiving,
+    /// It left or was excluded before it had confirmed every message.
+    Left,
+    /// It could not process a message, or stopped receiving.
+    Failed,
+    /// It is still a member but did not confirm in time.
+    TimedOut,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    #[default]
+    Unknown,
+    Receiver,
+    NotReceiving,
+    Failed,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Presence {
+    #[default]
+    Member,
+    Left,
+    /// It is a member again after an exclusion, and may have missed messages in between.
+    Returned,
+}
+
+#[derive(Debug, Default)]
+struct Recipient {
+    /// The number of messages sent before it joined; `None` if it was there from the start.
+    joined_after: Option<u64>,
+    role: Role,
+    presence: Presence,
+    /// The number of messages covered by its latest acknowledgement.
+    confirmed: Option<u64>,
+}
+
+/// The members that a transfer addresses.
+#[derive(Debug)]
+pub(super) struct Recipients {
+    members: BTreeMap<Address, Recipient>,
+}
+
+impl Recipients {
+    /// Starts a transfer to `members`.
+    pub(super) fn new(members: impl IntoIterator<Item = Address>) -> Self {
+        Self { members: members.into_iter().map(|m| (m, Recipient::default())).collect() }
+    }
+
+    /// Adds a member that joined after `sent` messages. Returns `false` if it is already known.
+    pub(super) fn add(&mut self, member: Address, sent: u64) -> bool {
+        let is_new = !self.members.contains_key(&member);
+        if is_new {
+            let joiner = Recipient { joined_after: Some(sent), ..Recipient::default() };
+            self.members.insert(member, joiner);
+        }
+        is_new
+    }
+
+    /// Applies a new view. `separated` lists the members that it merges in from other partitions.
+    pub(super) fn view_changed(&mut self, view: &[Address], separated: &[Address]) {
+        for (address, recipient) in &mut self.members {
+            recipient.presence = match (recipient.presence, view.contains(address)) {
+                (Presence::Member | Presence::Left, false) => Presence::Left,
+                (Presence::Member, true) if !separated.contains(address) => Presence::Member,
+                _ => Presence::Returned,
+            };
+        }
+    }
+
+    /// Records an answer of `member`.
+    pub(super) fn answered(&mut self, member: Address, answer: Answer) {
+        let Some(recipient) = self.members.get_mut(&member) else { return };
+        recipient.role = match (recipient.role, answer) {
+            (Role::Unknown | Role::Receiver, Answer::Acknowledged(_)) => Role::Receiver,
+            (Role::Unknown | Role::NotReceiving, Answer::NotReceiving) => Role::NotReceiving,
+            // Includes a receiver that stopped receiving part of the way through.
+            _ => Role::Failed,
+        };
+        if let Answer::Acknowledged(covered) = answer
+            && recipient.presence != Presence::Returned
+        {
+            recipient.confirmed = recipient.confirmed.max(covered);
+        }
+    }
+
+    /// Returns the status of every member that any of the `sent` messages was addressed to.
+    pub(super) fn statuses(&self, sent: u64) -> impl Iterator<Item = (Address, Status)> {
+        self.members.iter().filter_map(move |(address, r)| Some((*address, r.status(sent)?)))
+    }
+}
+
+impl Recipient {
+    fn status(&self, sent: u64) -> Option<Status> {
+        let joined_late = self.joined_after.is_some_and(|missed| missed > 0);
+        Some(match (self.role, self.presence) {
+            _ if self.joined_after == Some(sent) => return None,
+            (Role::NotReceiving, _) => Status::NotReceiving,
+            (Role::Failed, _) => Status::Failed,
+            _ if self.confirmed == Some(sent) && joined_late => Status::JoinedLate,
+            _ if self.confirmed == Some(sent) => Status::Confirmed,
+            // A short-lived command such as `rgroups view` that never acted as a receiver.
+            (Role::Unknown, Presence::Left) if self.joined_after.is_some() => return None,
+            (_, Presence::Left | Presence::Returned) => Status::Left,
+            (_, Presence::Member) => Status::TimedOut,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn b() -> Address {
+        Address::from_bits(2)
+    }
+
+    fn status(recipients: &Recipients, sent: u64) -> Option<Status> {
+        recipients.statuses(sent).next().map(|(_, status)| status)
+    }
+
+    #[test]
+    fn a_member_that_left_is_confirmed_only_up_to_its_last_acknowledgement() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.view_changed(&[], &[]);
+        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        assert_eq!(status(&recipients, 5), Some(Status::Confirmed));
+        assert_eq!(status(&recipients, 6), Some(Status::Left));
+    }
+
+    #[test]
+    fn an_acknowledgement_after_a_return_does_not_cover_the_gap() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.view_changed(&[], &[]);
+        recipients.view_changed(&[b()], &[]);
+        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        assert_eq!(status(&recipients, 5), Some(Status::Left));
+    }
+
+    #[test]
+    fn a_merge_reveals_an_exclusion_that_only_the_other_side_saw() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.view_changed(&[b()], &[b()]);
+        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        assert_eq!(status(&recipients, 5), Some(Status::Left));
+    }
+
+    #[test]
+    fn a_failure_is_not_undone_by_a_later_acknowledgement() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.answered(b(), Answer::Failed);
+        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        assert_eq!(status(&recipients, 5), Some(Status::Failed));
+    }
+
+    #[test]
+    fn a_receiver_that_stops_receiving_has_failed() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.answered(b(), Answer::Acknowledged(None));
+        recipients.answered(b(), Answer::NotReceiving);
+        assert_eq!(status(&recipients, 5), Some(Status::Failed));
+    }
+
+    #[test]
+    fn a_joiner_that_left_counts_only_if_it_acted_as_a_receiver() {
+        let mut recipients = Recipients::new([]);
+        assert!(recipients.add(b(), 2));
+        recipients.view_changed(&[], &[]);
+        assert_eq!(status(&recipients, 5), None);
+        recipients.answered(b(), Answer::Acknowledged(None));
+        assert_eq!(status(&recipients, 5), Some(Status::Left));
+    }
+
+    #[test]
+    fn a_joiner_is_not_reported_as_having_every_message() {
+        let mut recipients = Recipients::new([]);
+        recipients.add(b(), 2);
+        assert_eq!(status(&recipients, 2), None);
+        assert_eq!(status(&recipients, 5), Some(Status::TimedOut));
+        recipients.answered(b(), Answer::Acknowledged(Some(5)));
+        assert_eq!(status(&recipients, 5), Some(Status::JoinedLate));
+    }
+}

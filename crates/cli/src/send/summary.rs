@@ -1,0 +1,147 @@
+//! The result of a transfer, as text and as JSON.
+
+use super::recipients::Status;
+use super::tracker::MemberReport;
+use crate::output;
+use crate::totals::Totals;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// What was sent and which members have it.
+pub(super) struct Summary {
+    pub(super) totals: Totals,
+    pub(super) elapsed: Duration,
+    pub(super) members: Vec<MemberReport>,
+    /// Whether the messages went to one member, which must then be a receiver.
+    pub(super) unicast: bool,
+    pub(super) confirm_timeout: Duration,
+}
+
+impl Summary {
+    /// Returns whether every addressed member has the data.
+    pub(super) fn is_success(&self) -> bool {
+        !self.members.iter().any(|m| self.is_failure(m.status))
+    }
+
+    /// Returns the members with the given status.
+    pub(super) fn with_status(&self, status: Status) -> impl Iterator<Item = &MemberReport> {
+        self.members.iter().filter(move |m| m.status == status)
+    }
+
+    /// Prints the summary to standard output and a line per problem to standard error.
+    pub(super) fn print(&self, json: bool) {
+        self.problems().for_each(|line| anstream::eprintln!("{line}"));
+        if json {
+            output::object("summary", self.to_json());
+        } else {
+            output::line(&self.to_text());
+        }
+    }
+
+    fn is_failure(&self, status: Status) -> bool {
+        match status {
+            Status::Confirmed | Status::JoinedLate => false,
+            Status::NotReceiving => self.unicast,
+            Status::Left | Status::Failed | Status::TimedOut => true,
+        }
+    }
+
+    fn problems(&self) -> impl Iterator<Item = String> {
+        self.members.iter().filter_map(|member| {
+            let name = format!("{} ({})", output::escaped(&member.name), member.address);
+            Some(match member.status {
+                Status::Confirmed => return None,
+                Status::NotReceiving if !self.unicast => return None,
+                Status::NotReceiving => format!("error: {name} does not receive messages"),
+                Status::JoinedLate => {
+                    format!("warning: {name} joined during the transfer and missed its start")
+                }
+                Status::Left => {
+                    format!("error: {name} left or was excluded before confirming all messages")
+                }
+                Status::Failed => format!("error: {name} did not process all messages"),
+                Status::TimedOut => {
+                    format!("error: not confirmed within {:?} by {name}", self.confirm_timeout)
+                }
+            })
+        })
+    }
+
+    fn to_json(&self) -> Value {
+        let member = |m: &MemberReport| {
+            let status = match m.status {
+                Status::Confirmed => "confirmed",
+                Status::JoinedLate => "joined_late",
+                Status::NotReceiving => "not_receiving",
+                Status::Left => "left",
+                Status::Failed => "failed",
+                Status::TimedOut => "timed_out",
+            };
+            json!({"name": m.name, "address": m.address.to_string(), "status": status})
+        };
+        json!({
+            "messages": self.totals.messages,
+            "bytes": self.totals.bytes,
+            "sha256": self.totals.sha256(),
+            "confirmed": self.is_success(),
+            "others": self.with_status(Status::Confirmed).count(),
+            "recipients": self.members.iter().map(member).collect::<Vec<_>>(),
+            "seconds": self.elapsed.as_secs_f64(),
+            "peak_memory": output::peak_memory(),
+        })
+    }
+
+    fn to_text(&self) -> String {
+        let confirmed = self.with_status(Status::Confirmed).count();
+        let result = if !self.is_success() {
+            let failed = self.members.iter().filter(|m| self.is_failure(m.status));
+            let names: Vec<String> = failed.map(|m| output::escaped(&m.name)).collect();
+            format!("not confirmed by {}", names.join(", "))
+        } else if self.members.is_empty() {
+            "to nobody: no other member is there".to_owned()
+        } else if confirmed < self.members.len() {
+            format!("confirmed by {confirmed} of {} other members", self.members.len())
+        } else if confirmed == 1 {
+            "confirmed by the other member".to_owned()
+        } else {
+            format!("confirmed by all {confirmed} others")
+        };
+        let Totals { messages, bytes, .. } = self.totals;
+        format!(
+            "sent {messages} {}, {bytes} bytes in {:.2} s, {result}; sha256 {}",
+            if messages == 1 { "message" } else { "messages" },
+            self.elapsed.as_secs_f64(),
+            self.totals.sha256()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rgroups::Address;
+
+    fn text(statuses: &[Status]) -> String {
+        let member = |(status, name): (&Status, char)| MemberReport {
+            address: Address::from_bits(1),
+            name: name.into(),
+            status: *status,
+        };
+        let summary = Summary {
+            totals: Totals::default(),
+            elapsed: Duration::ZERO,
+            members: statuses.iter().zip('B'..).map(member).collect(),
+            unicast: false,
+            confirm_timeout: Duration::ZERO,
+        };
+        summary.to_text()
+    }
+
+    #[test]
+    fn a_missing_confirmation_is_not_claimed() {
+        assert!(!text(&[]).contains("confirmed"));
+        assert!(text(&[Status::Confirmed, Status::Left]).contains("not confirmed by C;"));
+        assert!(text(&[Status::Confirmed, Status::JoinedLate]).contains("by 1 of 2 other"));
+        assert!(text(&[Status::Confirmed; 2]).contains("confirmed by all 2 others"));
+    }
+}

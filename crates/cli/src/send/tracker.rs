@@ -1,0 +1,202 @@
+//! Requests confirmations and follows view changes while a transfer runs.
+
+use super::recipients::{Answer, Recipients, Status};
+use crate::failure::Failure;
+use crate::{confirmation, output};
+use rgroups::{Address, Channel, Message, SendError, Sync, SyncLevel, SyncOutcome, View, Views};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::MissedTickBehavior;
+
+/// Confirmation is requested whenever no message has been sent for this long, so that a receiver
+/// can confirm and leave while the sender still waits for input.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// No further idle confirmations are requested while this many requests are unanswered.
+const MAX_PENDING: usize = 32;
+
+/// The result of a transfer for one member.
+#[derive(Debug)]
+pub(super) struct MemberReport {
+    pub(super) address: Address,
+    pub(super) name: String,
+    pub(super) status: Status,
+}
+
+/// A handle to the task that tracks a transfer.
+pub(super) struct Tracker {
+    sent: Arc<AtomicU64>,
+    end_of_input: oneshot::Sender<()>,
+    task: JoinHandle<Result<Vec<MemberReport>, Failure>>,
+}
+
+impl Tracker {
+    /// Starts tracking a transfer to `to`, or to all other members of the current view.
+    /// Each confirmation request waits for at most `timeout`.
+    pub(super) fn start(ch: &Channel, to: Option<Address>, timeout: Duration) -> Self {
+        let mut views = ch.views();
+        let view = views.latest();
+        let members = to.map_or_else(|| others(ch, &view), |member| vec![member]);
+        let sent = Arc::new(AtomicU64::new(0));
+        let mut task = Task {
+            ch: ch.clone(),
+            to,
+            timeout,
+            sent: Arc::clone(&sent),
+            views,
+            view,
+            recipients: Recipients::new(members.iter().copied()),
+            names: BTreeMap::new(),
+            pending: JoinSet::new(),
+        };
+        if to.is_none() {
+            members.into_iter().for_each(|member| task.probe(member));
+        }
+        let (end_of_input, ended) = oneshot::channel();
+        Self { sent, end_of_input, task: tokio::spawn(task.run(ended)) }
+    }
+
+    /// Records that the channel has accepted one more message.
+    pub(super) fn message_sent(&self) {
+        self.sent.fetch_add(1, Ordering::Release);
+    }
+
+    /// Requests the final confirmation and returns the result for each member.
+    pub(super) async fn finish(self) -> Result<Vec<MemberReport>, Failure> {
+        drop(self.end_of_input);
+        self.task.await.map_err(|e| Failure::run(e.to_string()))?
+    }
+}
+
+/// The outcome of a request, and the number of messages it covers (`None` for a probe).
+type Reply = (Option<u64>, Result<SyncOutcome, SendError>);
+
+struct Task {
+    ch: Channel,
+    to: Option<Address>,
+    timeout: Duration,
+    sent: Arc<AtomicU64>,
+    views: Views,
+    /// The last view that was applied to `recipients`.
+    view: View,
+    recipients: Recipients,
+    /// The channel forgets the names of former members, but the report needs them.
+    names: BTreeMap<Address, String>,
+    /// Requests are never cancelled: any of them may carry the report of a failed message.
+    pending: JoinSet<Reply>,
+}
+
+impl Task {
+    async fn run(mut self, mut ended: oneshot::Receiver<()>) -> Result<Vec<MemberReport>, Failure> {
+        let mut ticks = tokio::time::interval(IDLE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut sent_at_last_tick, mut requested) = (0, 0);
+        let mut sending = true;
+        while sending || !self.pending.is_empty() {
+            tokio::select! {
+                _ = &mut ended, if sending => {
+                    sending = false;
+                    self.request_confirmation();
+                }
+                _ = ticks.tick(), if sending => {
+                    let sent = self.sent();
+                    let idle = std::mem::replace(&mut sent_at_last_tick, sent) == sent;
+                    if idle && sent > requested && self.pending.len() < MAX_PENDING {
+                        requested = self.request_confirmation();
+                    }
+                }
+                changed = self.views.changed() => {
+                    changed.ok_or_else(|| Failure::run("the channel closed"))?;
+                    self.apply_latest_view(sending);
+                }
+                Some(reply) = self.pending.join_next() => {
+                    // A reply must be judged against every view that preceded it.
+                    self.apply_latest_view(sending);
+                    self.apply_reply(reply.map_err(|e| Failure::run(e.to_string()))?)?;
+                }
+            }
+            self.remember_names();
+        }
+        let report = |(address, status)| {
+            let name = self.names.get(&address).cloned();
+            let name = name.unwrap_or_else(|| output::name(&self.ch, address));
+            MemberReport { address, name, status }
+        };
+        Ok(self.recipients.statuses(self.sent()).map(report).collect())
+    }
+
+    fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of messages that the request covers.
+    fn request_confirmation(&mut self) -> u64 {
+        let sent = self.sent();
+        self.spawn(confirmation::request(self.to), Some(sent));
+        sent
+    }
+
+    /// Asks whether `member` receives messages, because it cannot be asked once it has left.
+    /// JGroups members always receive.
+    fn probe(&mut self, member: Address) {
+        if member.is_rgroups() {
+            self.spawn(confirmation::probe(member), None);
+        } else {
+            self.recipients.answered(member, Answer::Acknowledged(None));
+        }
+    }
+
+    fn spawn(&mut self, request: Message, covers: Option<u64>) {
+        let ch = self.ch.clone();
+        let sync = Sync { level: SyncLevel::OnDeliver, timeout: Some(self.timeout), to: None };
+        self.pending.spawn(async move { (covers, ch.send_and_wait(request, sync).await) });
+    }
+
+    fn apply_latest_view(&mut self, sending: bool) {
+        let view = self.views.latest();
+        if view.id() == self.view.id() {
+            return;
+        }
+        let other_partitions = view.subgroups().iter().filter(|g| g.id() != self.view.id());
+        let separated: Vec<Address> = other_partitions.flat_map(View::members).copied().collect();
+        self.recipients.view_changed(view.members(), &separated);
+        if sending && self.to.is_none() {
+            for member in others(&self.ch, &view) {
+                if self.recipients.add(member, self.sent()) {
+                    self.probe(member);
+                }
+            }
+        }
+        self.view = view;
+    }
+
+    fn apply_reply(&mut self, (covers, outcome): Reply) -> Result<(), Failure> {
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            // The view without that member reports it.
+            Err(SendError::NotMember(_)) => return Ok(()),
+            Err(e) => return Err(Failure::run(e.to_string())),
+        };
+        for (members, answer) in [
+            (&outcome.acknowledged, Answer::Acknowledged(covers)),
+            (&outcome.failed, Answer::Failed),
+            (&outcome.not_receiving, Answer::NotReceiving),
+        ] {
+            members.iter().for_each(|member| self.recipients.answered(*member, answer));
+        }
+        Ok(())
+    }
+
+    fn remember_names(&mut self) {
+        let named = |member: &Address| Some((*member, self.ch.name_of(*member)?));
+        self.names.extend(self.view.members().iter().filter_map(named));
+    }
+}
+
+fn others(ch: &Channel, view: &View) -> Vec<Address> {
+    view.members().iter().copied().filter(|m| *m != ch.address()).collect()
+}
