@@ -53,7 +53,7 @@ fn short_waits_on_slow_links_leave_no_lock_behind_while_keepers_die() {
     c.lock("A", "door", Duration::ZERO, MS);
     c.run_for(1_000 * MS);
     assert_eq!(ends(&c).filter(had).count(), before + 1, "it is free at once");
-    assert_eq!(oracle::locks::check(c.history()), []);
+    assert_eq!(oracle::locks::check(c.history(), 3), []);
 }
 
 #[test]

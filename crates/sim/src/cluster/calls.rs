@@ -84,6 +84,11 @@ pub fn value(op: OpId, member: Uuid) -> Reply {
     Reply::Bytes(bytes.into())
 }
 
+/// Whether a target ran the call successfully, or has its effect through a transferred state.
+pub(crate) fn has_taken_effect(status: &Status) -> bool {
+    matches!(status, Status::Answered(_) | Status::Failed(Failure::InState))
+}
+
 impl Errand {
     fn write(self, op: OpId, size: usize) -> Bytes {
         let (kind, how) = match self {
@@ -240,7 +245,7 @@ impl Cluster {
     /// A call of `life` ended; if it was made for another, that is answered now.
     pub(super) fn call_ended(&mut self, life: Life, op: OpId, result: SendResult) {
         let complete = match &result {
-            SendResult::Called(o) => o.rows.iter().all(|r| matches!(r.status, Status::Answered(_))),
+            SendResult::Called(o) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
             _ => false,
         };
         self.record(Some(life), What::CallEnded(op, result));

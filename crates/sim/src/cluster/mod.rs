@@ -34,6 +34,7 @@ use crate::payload::Kind;
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
+pub(crate) use calls::has_taken_effect;
 pub use calls::{Errand, Handling, Outcall, call_of, number, value};
 use copies::UnreliableCopies;
 pub use member::Appetite;

@@ -4,7 +4,7 @@
 
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span};
-use super::{Conditions, Violation};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use rgroups_core::{Time, Trace, Uuid};
@@ -22,11 +22,15 @@ struct Suspicion {
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
-    let unlucky = c.loss > 0.0;
-    let wrong = suspicions(h).filter(|s| match (c.calm, &c.bounds) {
-        (true, _) => !ever_died(h, s.of),
-        (false, Some(bounds)) if !unlucky => could_answer(h, s, &faults, bounds),
-        (false, _) => false,
+    let wrong = suspicions(h).filter(|s| {
+        if c.calm {
+            return tally::violates("A12", ever_died(h, s.of), None);
+        }
+        let Some(bounds) = &c.bounds else { return false };
+        let there = |l: &Life| h.departure_of(*l).is_none_or(|i| i > s.position);
+        let alive = h.life_of(s.of).filter(there);
+        let hindered = alive.is_some_and(|suspect| !could_answer(s, suspect, &faults, bounds));
+        tally::violates("A12", alive.is_none(), hindered.then_some(Limit::UnresponsiveMember))
     });
     wrong
         .map(|s| {
@@ -51,13 +55,9 @@ fn ever_died(h: &History, member: Uuid) -> bool {
         .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.what, What::Died { .. })))
 }
 
-/// Whether the suspect was there, and nothing was in its way, while it was asked. It is asked several
+/// Whether nothing was in the way of the suspect while it was asked. It is asked several
 /// times, and each of them would do: the first tenth of the time may be missing.
-fn could_answer(h: &History, s: &Suspicion, faults: &Faults, bounds: &Bounds) -> bool {
-    let Some(suspect) = h.life_of(s.of) else { return false };
-    if h.departure_of(suspect).is_some_and(|i| i < s.position) {
-        return false;
-    }
+fn could_answer(s: &Suspicion, suspect: Life, faults: &Faults, bounds: &Bounds) -> bool {
     let asked = bounds.verification - bounds.verification / 10;
     let from = Time(s.at.0.saturating_sub(asked.as_nanos() as u64));
     let of_them = |f: &Span| f.of == Some(suspect) || f.of == Some(s.by);

@@ -1,7 +1,7 @@
 //! B: convergence. Once all faults are over and the group had its time, everybody alive is in one
 //! view of exactly those, and no protocol is in the middle of anything.
 
-use super::Violation;
+use super::{Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use crate::transcript;
@@ -31,7 +31,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 fn leaves_ended(h: &History) -> Vec<Violation> {
     let asked = h.all_lives().filter(|l| h.departure_of(*l).is_some());
     asked
-        .filter(|l| h.end_of(*l).is_none())
+        .filter(|l| tally::violates("A14", h.end_of(*l).is_some(), None))
         .map(|l| Violation::new("A14", format!("{} never left", h.name(l))))
         .collect()
 }
@@ -53,6 +53,7 @@ fn one_view(h: &History, position: usize) -> Vec<Violation> {
     let expected: BTreeSet<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
     let mut found = Vec::new();
     let mut first = None;
+    ["B1", "B2"].into_iter().for_each(|i| tally::checked(i, alive.len()));
     for life in alive {
         let views = h.views_of(life);
         let last = views.iter().rev().find(|(i, _)| *i < position).map(|(_, v)| v);
@@ -88,6 +89,7 @@ fn no_ghosts(h: &History, position: usize) -> Vec<Violation> {
     for life in alive_at(h, position) {
         let views = h.views_of(life);
         let Some((_, v)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
+        tally::checked("A10", 1);
         if let Some(ghost) = v.members.iter().find(|m| gone(m)) {
             let (who, shown) = (h.name(life), transcript::view(v, h));
             let text = format!("{who} is in {shown}, and {} is gone", h.name_of(*ghost));
@@ -132,12 +134,13 @@ fn calls_ended(h: &History) -> Vec<Violation> {
     for (i, f) in h.facts.iter().enumerate() {
         match &f.what {
             What::Sent(m) if i < rest => {
+                tally::checked("E8", 1);
                 open.insert(*m);
             }
             What::Resolved(m, _) if i < rest => {
                 open.remove(m);
             }
-            What::TokensOutstanding(n) if *n > 0 => {
+            What::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
                 let who = f.life.map_or("-", |l| h.name(l));
                 let text = format!("{n} sends of {who} were neither admitted nor refused");
                 found.push(Violation::new("F6", text));

@@ -3,12 +3,12 @@
 //! answered is lost. Judged where the stack has PRIMARY, whose views form one chain; where a quorum of
 //! processes begins a new chain, counters begin anew, and what comes after is not judged.
 
-use super::objects::{Patience, must_succeed};
-use super::{Violation, primary};
+use super::objects::{Availability, Timeouts, not_linearizable};
+use super::{Limit, Violation, primary};
 use crate::connections::Life;
 use crate::history::{Asked, History, ObjectCall, What};
 use crate::linear::models::{Counter, CounterOp};
-use crate::linear::{self, Call, Verdict};
+use crate::linear::{self, Call};
 use rgroups_core::protocols::counter::{CounterAction, CounterFailure};
 use rgroups_core::{SendResult, Time};
 use std::collections::BTreeMap;
@@ -23,28 +23,26 @@ struct Use<'a> {
 
 /// Checks J1 and K5.
 #[must_use]
-pub fn check(h: &History) -> Vec<Violation> {
+pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let uses = uses(h);
+    if uses.is_empty() {
+        return Vec::new();
+    }
     let mut found = late(h, &uses);
-    let end = primary::began_anew(h).unwrap_or(Time(u64::MAX));
+    let reset = primary::began_anew(h).map(|at| (at, Limit::QuorumRestart));
     let mut by_counter: BTreeMap<&str, Vec<&Use<'_>>> = BTreeMap::new();
-    for u in uses.iter().filter(|u| u.begun < end) {
+    for u in &uses {
         by_counter.entry(&u.call.object).or_default().push(u);
     }
     for (counter, uses) in by_counter {
-        let calls: Vec<_> = uses.iter().filter_map(|u| as_call(u, end)).collect();
-        let text = match linear::check(&Counter(0), &calls) {
-            Verdict::Linearizable => continue,
-            Verdict::Not { stuck } => format!("no order explains the uses of {counter}: {stuck}"),
-            Verdict::Undecided { steps } => {
-                format!("no order of the uses of {counter} was found in {steps} steps")
-            }
-        };
-        found.push(Violation::new("K5", text));
+        let why = not_linearizable("K5", reset, |end| {
+            let before = uses.iter().filter(|u| u.begun < end);
+            let calls: Vec<_> = before.filter_map(|u| as_call(u, end)).collect();
+            linear::check(&Counter(0), &calls)
+        });
+        found.extend(why.map(|why| Violation::new("K5", format!("counter {counter} {why}"))));
     }
-    if end == Time(u64::MAX) {
-        found.extend(unanswered(h, &uses));
-    }
+    found.extend(unanswered(h, members, &uses));
     found
 }
 
@@ -104,10 +102,10 @@ fn did_nothing(why: &CounterFailure) -> bool {
 
 /// J1: no use lasts longer than its time, unless its process does not run.
 fn late(h: &History, uses: &[Use<'_>]) -> Vec<Violation> {
-    let patience = Patience::of(h);
-    let late = uses
-        .iter()
-        .filter(|u| patience.is_over(u.by, u.begun, u.ended.map(|(at, _)| at), u.call.within));
+    let timeouts = Timeouts::of(h);
+    let late = uses.iter().filter(|u| {
+        timeouts.is_late("J1", u.by, (u.begun, u.ended.map(|(at, _)| at)), u.call.within)
+    });
     late.map(|u| {
         let (who, within) = (h.name(u.by), u.call.within);
         let text = format!("{who} has used {} for longer than {within:?}", u.call.object);
@@ -117,11 +115,11 @@ fn late(h: &History, uses: &[Use<'_>]) -> Vec<Violation> {
 }
 
 /// K5, its other half: when all is well again, a member of the primary view is answered.
-fn unanswered(h: &History, uses: &[Use<'_>]) -> Vec<Violation> {
-    let must_succeed = must_succeed(h);
-    let refused = uses.iter().filter_map(|u| match u.ended {
-        Some((at, Err(why))) if must_succeed(u.by, u.begun, at) => Some((u, why)),
-        Some(_) | None => None,
+fn unanswered(h: &History, members: u64, uses: &[Use<'_>]) -> Vec<Violation> {
+    let availability = Availability::of(h, members);
+    let refused = uses.iter().filter_map(|u| {
+        let (_, result) = u.ended?;
+        availability.violates("K5/available", u.begun, result.is_ok()).then_some((u, result))
     });
     refused
         .map(|(u, why)| {
@@ -159,9 +157,9 @@ mod tests {
         let mut h = together();
         add(&mut h, A, 1, 1);
         add(&mut h, B, 2, 2);
-        assert_eq!(check(&h), []);
+        assert_eq!(check(&h, 3), []);
         add(&mut h, C, 3, 2);
-        assert_eq!(names(&check(&h)), ["K5"]);
+        assert_eq!(names(&check(&h, 3)), ["K5"]);
     }
 
     #[test]
@@ -176,7 +174,7 @@ mod tests {
             begin(&mut h, B, 1, CounterAction::AddAndGet(1));
             end(&mut h, B, 1, Err(why));
             add(&mut h, A, 2, 2);
-            assert_eq!(check(&h).is_empty(), fits);
+            assert_eq!(check(&h, 3).is_empty(), fits);
         }
     }
 
@@ -191,22 +189,22 @@ mod tests {
             let late = now(&h) + Duration::from_secs(2);
             let end = What::Used(OpId(1), SendResult::Counted(Ok(0)));
             push_at(&mut h, late, Some(A), end);
-            assert_eq!(names(&check(&h)), if frozen { vec![] } else { vec!["J1"] });
+            assert_eq!(names(&check(&h, 3)), if frozen { vec![] } else { vec!["J1"] });
         }
     }
 
     #[test]
     fn a_member_of_the_primary_view_that_is_not_answered_at_rest_breaks_k5() {
-        for trusts in [true, false] {
+        for has_majority in [true, false] {
             let mut h = together();
-            phase(&mut h, Phase::Converged);
-            if trusts {
-                let (view, lasts) = (ViewId { id: 3, creator: id(A) }, Duration::from_secs(9));
-                push(&mut h, B, What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }));
+            for life in [A, C].into_iter().filter(|_| !has_majority) {
+                push(&mut h, life, What::Died { power_off: false });
             }
+            phase(&mut h, Phase::Converged);
             begin(&mut h, B, 1, CounterAction::Get);
             end(&mut h, B, 1, Err(CounterFailure::TimedOut { asked: None }));
-            assert_eq!(names(&check(&h)), if trusts { vec!["K5"] } else { vec![] });
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(names(&check(&h, 3)), if has_majority { vec!["K5"] } else { vec![] });
         }
     }
 
@@ -221,6 +219,6 @@ mod tests {
         install(&mut h, B, 0, B, &[B, C]);
         push(&mut h, B, formed(0, B));
         add(&mut h, B, 2, 1);
-        assert_eq!(check(&h), []);
+        assert_eq!(check(&h, 3), []);
     }
 }

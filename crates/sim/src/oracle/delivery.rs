@@ -4,31 +4,39 @@
 //! here: an application takes its messages from one stream, one after the other. What is left of it,
 //! and checked, is that they are taken in the order in which they were delivered.
 
-use super::{Conditions, Violation, validity};
+use super::transfers::{Views, in_stack_order};
+use super::validity::Promises;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::{SendResult, Uuid, View, ViewId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Checks C1 to C10. That something is never delivered is seen in the phase
 /// [`AtRest`](crate::history::Phase::AtRest) only: before it, a message may still be under way.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let accepted = accepted(h);
-    let lives: Vec<Course> = h.all_lives().map(|l| Course::of(h, l)).collect();
     let mut found = Vec::new();
-    for course in &lives {
+    for course in &courses(h) {
         found.extend(integrity(h, course));
         found.extend(fifo(h, course));
         found.extend(from_members_only(h, course));
-        found.extend(no_gap(h, course, &lives, &accepted, c));
         found.extend(unreliable_once(h, course, c));
         found.extend(one_at_a_time(h, course));
     }
     found.extend(sent_again(h));
-    found.extend(validity::check(h, &lives, &accepted, c));
+    // Who is owed a message depends on the views of the stacks, whatever the applications have seen.
+    let h = &in_stack_order(h, Views::Installed);
+    let (lives, accepted) = (courses(h), accepted(h));
+    let promises = Promises::new(h, &lives, &accepted, c);
+    found.extend(lives.iter().flat_map(|course| no_gap(h, course, &promises)));
+    found.extend(promises.check(c));
     found
+}
+
+fn courses(h: &History) -> Vec<Course> {
+    h.all_lives().map(|l| Course::of(h, l)).collect()
 }
 
 /// What one incarnation saw.
@@ -79,11 +87,6 @@ impl Course {
         self.views.partition_point(|(i, _)| *i < position)
     }
 
-    /// Whether no view excluded `other` meanwhile: what was promised before goes on.
-    fn kept(&self, other: Uuid, from: usize, to: usize) -> bool {
-        self.views_between(from, to).iter().all(|(_, v)| v.contains(other))
-    }
-
     /// Whether `other` was in the view all the time, and no merge came in between.
     pub(super) fn one_epoch(&self, other: Uuid, from: usize, to: usize) -> bool {
         self.view_at(from).is_some_and(|v| v.contains(other))
@@ -124,8 +127,7 @@ pub(super) fn violation(
     Violation::new(invariant, format!("#{} of {sender} at {}: {why}", m.0, h.name(at)))
 }
 
-/// C1: what is delivered was sent like that, and once per epoch: who was excluded meanwhile may come
-/// back through a merge with messages that had arrived before.
+/// C1: what is delivered was sent like that, and is delivered once, also across an exclusion.
 fn integrity(h: &History, course: &Course) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, f) in h.facts_of(course.life) {
@@ -134,7 +136,8 @@ fn integrity(h: &History, course: &Course) -> Vec<Violation> {
             found.push(Violation::new("C1", text));
         }
     }
-    let mut seen: BTreeMap<MessageId, usize> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    tally::checked("C1", course.deliveries.len());
     for d in &course.deliveries {
         let sent = h.message(d.message);
         let mut wrong = |why| found.push(violation(h, "C1", course.life, d.message, why));
@@ -147,9 +150,7 @@ fn integrity(h: &History, course: &Course) -> Vec<Violation> {
         if sent.sender == course.life && sent.to.is_none() && !sent.loopback {
             wrong("delivered to its sender, who did not want it");
         }
-        if sent.reliable
-            && seen.insert(d.message, d.at).is_some_and(|before| course.kept(d.from, before, d.at))
-        {
+        if sent.reliable && !seen.insert(d.message) {
             wrong("delivered twice");
         }
     }
@@ -162,8 +163,7 @@ fn fifo(h: &History, course: &Course) -> Vec<Violation> {
     let mut found = Vec::new();
     for d in course.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         if let Some(before) = last.insert((d.from, d.multicast), d)
-            && before.message > d.message
-            && course.kept(d.from, before.at, d.at)
+            && tally::violates("C2", before.message <= d.message, None)
         {
             let why = format!("delivered after #{}", before.message.0);
             found.push(violation(h, "C2", course.life, d.message, &why));
@@ -174,6 +174,7 @@ fn fifo(h: &History, course: &Course) -> Vec<Violation> {
 
 /// C4: only messages of members of the current view are delivered.
 fn from_members_only(h: &History, course: &Course) -> Vec<Violation> {
+    tally::checked("C4", course.deliveries.len());
     let strangers = course
         .deliveries
         .iter()
@@ -184,30 +185,24 @@ fn from_members_only(h: &History, course: &Course) -> Vec<Violation> {
 }
 
 /// C3: between two delivered messages of one epoch nothing is missing that was sent in that epoch.
-fn no_gap(
-    h: &History,
-    course: &Course,
-    lives: &[Course],
-    accepted: &BTreeMap<MessageId, usize>,
-    c: &Conditions,
-) -> Vec<Violation> {
+fn no_gap(h: &History, course: &Course, promises: &Promises<'_>) -> Vec<Violation> {
     let mut last: BTreeMap<(Uuid, bool), &Delivered> = BTreeMap::new();
     let mut found = Vec::new();
     for d in course.deliveries.iter().filter(|d| h.message(d.message).ordered) {
         let Some(before) = last.insert((d.from, d.multicast), d) else { continue };
-        if !course.one_epoch(d.from, before.at, d.at) {
-            continue;
-        }
+        let separated = !course.one_epoch(d.from, before.at, d.at);
+        tally::checked("C3", usize::from(!separated));
         let missing = (before.message.0 + 1..d.message.0).map(MessageId).find(|m| {
             let sent = h.message(*m);
             sent.ordered
                 && h.id(sent.sender) == d.from
                 && if d.multicast { sent.to.is_none() } else { sent.names(course.id) }
                 && (sent.sender != course.life || sent.loopback || sent.to.is_some())
-                && accepted.get(m).is_some_and(|at| {
-                    let lost = || validity::is_lost_with_sequencer(h, *m, course.life, *at, d.at);
-                    validity::stay_together(&lives[sent.sender.0], course, *at, d.at)
-                        && !(c.ordered && lost())
+                && promises.accepted.get(m).is_some_and(|at| {
+                    let limit = separated.then_some(Limit::SeparatedMembers);
+                    let limit = limit.or_else(|| promises.limit(*m, course.life, *at, d.at));
+                    let covered = promises.transfers.covers(course.life, *m, d.at);
+                    !covered && tally::violates("C3", false, limit)
                 })
         });
         if let Some(m) = missing {
@@ -221,12 +216,10 @@ fn no_gap(
 /// C9: an unreliable message arrives at most once, unless the network itself made two of it: it has
 /// no number by which a copy could be known.
 fn unreliable_once(h: &History, course: &Course, c: &Conditions) -> Vec<Violation> {
-    if c.duplication {
-        return Vec::new();
-    }
-    let mut seen = BTreeMap::new();
+    let limit = c.duplication.then_some(Limit::UnreliableDuplicates);
+    let mut seen = BTreeSet::new();
     let unreliable = course.deliveries.iter().filter(|d| !h.message(d.message).reliable);
-    let again = unreliable.filter(|d| seen.insert(d.message, d.at).is_some());
+    let again = unreliable.filter(|d| tally::violates("C9", seen.insert(d.message), limit));
     again
         .map(|d| violation(h, "C9", course.life, d.message, "unreliable, delivered twice"))
         .collect()
@@ -254,7 +247,7 @@ fn one_at_a_time(h: &History, course: &Course) -> Vec<Violation> {
             What::Taken(m) if h.message(m).ordered => {
                 let sent = h.message(m);
                 let line = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
-                if line.and_then(VecDeque::pop_front) != Some(m) {
+                if tally::violates("C10", line.and_then(VecDeque::pop_front) == Some(m), None) {
                     found.push(violation(h, "C10", course.life, m, "taken out of its turn"));
                 }
             }

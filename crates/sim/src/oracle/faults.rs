@@ -1,10 +1,11 @@
 //! When which fault was on. What is promised within some time is promised for times without faults,
 //! and again so long after each fault that comes in between.
 
-use super::Violation;
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use rgroups_core::{Duration, Time};
+use std::ops::Range;
 
 /// A fault from its beginning to its end; what happens at one moment ends as it begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,11 +118,30 @@ impl Faults {
         let turn = imprecision(within) + slowest(h, of) * 2;
         let mut limit = began + within + turn;
         for s in self.spans.iter().filter(|s| s.kind == Kind::Frozen && s.of == Some(of)) {
+            // An operation that is submitted during a pause begins when the process resumes.
+            if s.from <= began + slowest(h, of) && s.to >= began {
+                limit = limit.max(s.to + within + turn);
+            }
             if s.from <= limit && s.to >= began {
                 limit = limit.max(if s.to == Time(u64::MAX) { s.to } else { s.to + turn });
             }
         }
         limit
+    }
+
+    /// Whether an operation that ran `during` this time violates its timeout. A process that was
+    /// paused must end the operation as soon as it resumes.
+    pub(crate) fn is_late(
+        &self,
+        h: &History,
+        invariant: &'static str,
+        of: Life,
+        during: Range<Time>,
+        within: Duration,
+    ) -> bool {
+        let on_time = during.end <= during.start + within + imprecision(within);
+        let excused = !on_time && during.end <= self.limit(h, of, during.start, within);
+        tally::violates(invariant, on_time, excused.then_some(Limit::PausedProcess))
     }
 }
 

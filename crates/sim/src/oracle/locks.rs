@@ -1,17 +1,16 @@
 //! K1 to K4: locks, where the stack has PRIMARY, whose views form one chain. Where a quorum of processes
-//! begins a new chain, what comes after is not judged.
+//! begins a new chain, K1 and K2 hold within each chain.
 //!
 //! A member has a lock from when it is told so until it gives it back, is told that it has lost it, or
 //! ends. A process that stood still or was slow meanwhile has it until it can no longer trust the last
 //! primary view that it knew: from then on only it does not know.
 
 use super::faults::{Faults, Kind, Span, slowest};
-use super::objects::{Patience, must_succeed};
-use super::{Violation, primary};
+use super::objects::{Availability, Timeouts};
+use super::primary::Chains;
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{Asked, History, ObjectCall, What};
-use crate::linear::models::{Lock, LockOp};
-use crate::linear::{self, Call, Verdict};
 use rgroups_core::protocols::lock::LockFailure;
 use rgroups_core::{Duration, Primacy, SendResult, Time, Trace};
 use std::collections::BTreeMap;
@@ -30,31 +29,49 @@ struct Wait<'a> {
     had_until: Time,
     /// When its view could no longer be trusted, if that came first.
     trusted_until: Time,
+    /// Its process was paused or slow when that trust ended.
+    paused: bool,
+}
+
+/// A lock that was granted.
+struct Hold<'a> {
+    from: Time,
+    token: u64,
+    chain: Option<usize>,
+    wait: &'a Wait<'a>,
 }
 
 /// Checks K1 to K4.
 #[must_use]
-pub fn check(h: &History) -> Vec<Violation> {
+pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let waits = waits(h);
+    if waits.is_empty() {
+        return Vec::new();
+    }
     let mut found = late(h, &waits);
-    found.extend(waits.iter().find_map(|w| outlives_trust(h, w)));
-    let end = primary::began_anew(h).unwrap_or(FOREVER);
-    let mut holds: BTreeMap<&str, Vec<(Time, u64, &Wait<'_>)>> = BTreeMap::new();
-    for w in &waits {
-        if let Some((at, Ok(token))) = w.ended
-            && at < end
-        {
-            holds.entry(&w.call.object).or_default().push((at, *token, w));
+    let chains = Chains::of(h);
+    let mut holds: BTreeMap<&str, Vec<Hold<'_>>> = BTreeMap::new();
+    for wait in &waits {
+        if let Some((from, Ok(token))) = wait.ended {
+            found.extend(outlives_trust(h, wait));
+            let hold = Hold { from, token: *token, chain: chains.at(wait.by, from), wait };
+            holds.entry(&wait.call.object).or_default().push(hold);
         }
     }
     for (lock, holds) in &mut holds {
-        holds.sort_by_key(|(at, token, _)| (*at, *token));
-        found.extend(overlaps(h, lock, holds));
-        found.extend(tokens(h, lock, holds));
+        holds.sort_by_key(|hold| (hold.from, hold.token));
+        for (i, next) in holds.iter().enumerate() {
+            // The previous grant, and the previous one in the same chain.
+            let earlier = || holds[..i].iter().rev();
+            let foreign = earlier().next().filter(|hold| hold.chain != next.chain);
+            for before in earlier().find(|hold| hold.chain == next.chain).into_iter().chain(foreign)
+            {
+                found.extend(overlap(h, lock, before, next));
+                found.extend(token(h, lock, before, next));
+            }
+        }
     }
-    if end == FOREVER {
-        found.extend(never_had(h, &waits));
-    }
+    found.extend(never_had(h, members, &waits));
     found
 }
 
@@ -74,7 +91,15 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
             What::Uses(call) if matches!(call.asked, Asked::Lock { .. }) => {
                 places.insert(call.op, waits.len());
                 let (had_until, trusted_until) = (Time::ZERO, FOREVER);
-                waits.push(Wait { by, call, begun: f.at, ended: None, had_until, trusted_until });
+                waits.push(Wait {
+                    by,
+                    call,
+                    begun: f.at,
+                    ended: None,
+                    had_until,
+                    trusted_until,
+                    paused: false,
+                });
             }
             What::Used(op, SendResult::Locked(how)) => {
                 if let Some(i) = places.get(op) {
@@ -119,9 +144,7 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
             .spans()
             .iter()
             .any(|s| s.of == Some(w.by) && matches!(s.kind, Kind::Frozen | Kind::Slow) && late(s));
-        if stopped || !slowest(h, w.by).is_zero() {
-            w.had_until = w.had_until.min(w.trusted_until);
-        }
+        w.paused = stopped || !slowest(h, w.by).is_zero();
     }
     waits
 }
@@ -129,58 +152,47 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
 /// K1: who can no longer trust its view is told so at once, whether or not another one takes the lock.
 fn outlives_trust(h: &History, w: &Wait<'_>) -> Option<Violation> {
     let until = w.had_until.min(h.facts.last()?.at);
-    (until.since(w.trusted_until) > AT_ONCE).then(|| {
+    let told = until.since(w.trusted_until) <= AT_ONCE;
+    tally::violates("K1", told, (w.paused && !told).then_some(Limit::PausedProcess)).then(|| {
         let (who, lock) = (h.name(w.by), &w.call.object);
         let text = format!("{who} has {lock} until {until}, trusted until {}", w.trusted_until);
         Violation::new("K1", text)
     })
 }
 
-/// K1: holds of one lock do not overlap; and they are a history of one lock.
-fn overlaps(h: &History, lock: &str, holds: &[(Time, u64, &Wait<'_>)]) -> Option<Violation> {
-    let overlap = holds.windows(2).find(|p| p[1].0 < p[0].2.had_until);
-    if let Some([(_, _, a), (at, _, b)]) = overlap {
-        let text = format!(
-            "{} has {lock} from {at} on, and {} until {}",
-            h.name(b.by),
-            h.name(a.by),
-            a.had_until
-        );
-        return Some(Violation::new("K1", text));
-    }
-    let calls: Vec<Call<LockOp, ()>> = holds
-        .iter()
-        .flat_map(|(at, _, w)| {
-            let who = w.call.op.0;
-            let got = Call { op: LockOp::Acquire(who), begun: w.begun.0, ended: Some((at.0, ())) };
-            let back = Call { op: LockOp::Release(who), begun: w.had_until.0, ended: None };
-            [got, back]
-        })
-        .collect();
-    match linear::check(&Lock, &calls) {
-        Verdict::Linearizable | Verdict::Undecided { .. } => None,
-        Verdict::Not { stuck } => Some(Violation::new("K1", format!("{lock}: {stuck}"))),
-    }
+/// K1: holds of one lock do not overlap.
+fn overlap(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
+    let (a, b) = (before.wait, next.wait);
+    let exclusive = a.had_until <= next.from;
+    let unaware = !exclusive && a.paused && a.trusted_until <= next.from;
+    let limit = (before.chain != next.chain).then_some(Limit::QuorumRestart);
+    tally::violates("K1", exclusive, limit.or(unaware.then_some(Limit::PausedProcess))).then(|| {
+        let (first, second, from) = (h.name(a.by), h.name(b.by), next.from);
+        let text = format!("{second} has {lock} from {from} on, and {first} until {}", a.had_until);
+        Violation::new("K1", text)
+    })
 }
 
-/// K2: each grant has a higher token than those before it.
-fn tokens(h: &History, lock: &str, holds: &[(Time, u64, &Wait<'_>)]) -> Option<Violation> {
-    let pair = holds.windows(2).find(|p| p[1].1 <= p[0].1)?;
-    let [(_, before, a), (_, next, b)] = pair else { return None };
-    let (a, b) = (h.name(a.by), h.name(b.by));
-    let text = format!("{b} has {lock} with token {next:#x}, after {a} with {before:#x}");
-    Some(Violation::new("K2", text))
+/// K2: each grant has a higher token than the one before it.
+fn token(h: &History, lock: &str, before: &Hold<'_>, next: &Hold<'_>) -> Option<Violation> {
+    let limit = (before.chain != next.chain).then_some(Limit::FencingTokenReset);
+    tally::violates("K2", next.token > before.token, limit).then(|| {
+        let (a, b) = (h.name(before.wait.by), h.name(next.wait.by));
+        let (before, next) = (before.token, next.token);
+        let text = format!("{b} has {lock} with token {next:#x}, after {a} with {before:#x}");
+        Violation::new("K2", text)
+    })
 }
 
 /// K4: no wait lasts longer than its time, unless its process does not run. An attempt that is not to
 /// wait may take ten seconds to ask.
 fn late(h: &History, waits: &[Wait<'_>]) -> Vec<Violation> {
     const ASKING: rgroups_core::Duration = rgroups_core::Duration::from_secs(10);
-    let patience = Patience::of(h);
+    let timeouts = Timeouts::of(h);
     let within = |w: &Wait<'_>| if w.call.within.is_zero() { ASKING } else { w.call.within };
     let late = waits
         .iter()
-        .filter(|w| patience.is_over(w.by, w.begun, w.ended.map(|(at, _)| at), within(w)));
+        .filter(|w| timeouts.is_late("K4", w.by, (w.begun, w.ended.map(|(at, _)| at)), within(w)));
     late.map(|w| {
         let (who, within) = (h.name(w.by), within(w));
         let text = format!("{who} waits for {} for longer than {within:?}", w.call.object);
@@ -190,11 +202,11 @@ fn late(h: &History, waits: &[Wait<'_>]) -> Vec<Violation> {
 }
 
 /// K3: when all is well again, a member of the primary view gets what it waits for.
-fn never_had(h: &History, waits: &[Wait<'_>]) -> Vec<Violation> {
-    let must_succeed = must_succeed(h);
-    let refused = waits.iter().filter_map(|w| match w.ended {
-        Some((at, Err(why))) if must_succeed(w.by, w.begun, at) => Some((w, why)),
-        Some(_) | None => None,
+fn never_had(h: &History, members: u64, waits: &[Wait<'_>]) -> Vec<Violation> {
+    let availability = Availability::of(h, members);
+    let refused = waits.iter().filter_map(|w| {
+        let (_, result) = w.ended?;
+        availability.violates("K3", w.begun, result.is_ok()).then_some((w, result))
     });
     refused
         .map(|(w, why)| {
@@ -237,7 +249,7 @@ mod tests {
         let mut h = together();
         had(&mut h, A, 1, 1);
         had(&mut h, B, 2, 2);
-        assert_eq!(names(&check(&h)), ["K1"]);
+        assert_eq!(names(&check(&h, 3)), ["K1"]);
     }
 
     #[test]
@@ -257,7 +269,7 @@ mod tests {
             had(&mut h, A, 1, 1);
             end(&mut h);
             had(&mut h, B, 2, 2);
-            assert_eq!(check(&h), []);
+            assert_eq!(check(&h, 3), []);
         }
     }
 
@@ -268,7 +280,7 @@ mod tests {
         had(&mut h, A, 1, 1);
         (0..9).for_each(|_| push(&mut h, B, What::Livelock));
         had(&mut h, B, 2, 2);
-        assert_eq!(names(&check(&h)), ["K1"]);
+        assert_eq!(names(&check(&h, 3)), ["K1"]);
     }
 
     #[test]
@@ -277,20 +289,21 @@ mod tests {
         had(&mut h, A, 1, 7);
         push(&mut h, A, What::GivesBack(OpId(1)));
         had(&mut h, B, 2, 7);
-        assert_eq!(names(&check(&h)), ["K2"]);
+        assert_eq!(names(&check(&h, 3)), ["K2"]);
     }
 
     #[test]
     fn a_lock_that_nobody_gets_at_rest_breaks_k3() {
-        for knows in [true, false] {
+        for has_majority in [true, false] {
             let mut h = together();
-            phase(&mut h, Phase::Converged);
-            if knows {
-                trusts(&mut h, B, 9_000);
+            for life in [A, C].into_iter().filter(|_| !has_majority) {
+                push(&mut h, life, What::Died { power_off: false });
             }
+            phase(&mut h, Phase::Converged);
             begin(&mut h, B, 1);
             end(&mut h, B, 1, Err(LockFailure::TimedOut));
-            assert_eq!(names(&check(&h)), if knows { vec!["K3"] } else { vec![] });
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(names(&check(&h, 3)), if has_majority { vec!["K3"] } else { vec![] });
         }
     }
 
@@ -301,6 +314,6 @@ mod tests {
         let late = now(&h) + Duration::from_secs(2);
         let end = What::Used(OpId(1), SendResult::Locked(Err(LockFailure::TimedOut)));
         push_at(&mut h, late, Some(A), end);
-        assert_eq!(names(&check(&h)), ["K4"]);
+        assert_eq!(names(&check(&h, 3)), ["K4"]);
     }
 }

@@ -4,12 +4,12 @@
 //! A map is in memory only. Where a view goes on of which no member has had the latest copy, it has begun
 //! anew, and from there on only the equality of the copies is judged.
 
-use super::objects::must_succeed;
-use super::{Violation, primary};
+use super::objects::{Availability, not_linearizable};
+use super::{Limit, Violation, primary};
 use crate::connections::Life;
 use crate::history::{History, MapEnd, MapFact, What};
 use crate::linear::models::{Map, MapAnswer, MapOp};
-use crate::linear::{self, Call, Verdict};
+use crate::linear::{self, Call};
 use rgroups_core::map::{Change, Replica};
 use rgroups_core::wire::Value;
 use rgroups_core::{Time, ViewId};
@@ -19,10 +19,15 @@ type Calls = Vec<Call<MapOp, MapAnswer>>;
 
 /// Checks K6.
 #[must_use]
-pub fn check(h: &History) -> Vec<Violation> {
-    let end =
-        primary::began_anew(h).into_iter().chain(copy_is_gone(h)).min().unwrap_or(Time(u64::MAX));
-    let must_succeed = must_succeed(h);
+pub fn check(h: &History, members: u64) -> Vec<Violation> {
+    if facts(h).next().is_none() {
+        return Vec::new();
+    }
+    let restart = primary::began_anew(h).map(|at| (at, Limit::QuorumRestart));
+    let reset =
+        restart.into_iter().chain(copy_is_gone(h).map(|at| (at, Limit::LostReplicas))).min();
+    let availability = Availability::of(h, members);
+    let is_primary = primary::lost_majority(h, members).is_none();
     let mut wrong = Vec::new();
     let mut calls = BTreeMap::new();
     let mut copies = Vec::new();
@@ -33,19 +38,18 @@ pub fn check(h: &History) -> Vec<Violation> {
             }
             MapFact::Changed(n, how) => {
                 let Some(call) = calls.get_mut(n) else { continue };
+                let done = matches!(how, MapEnd::Done(_));
+                if availability.violates("K6/available", Time(call.begun), done) {
+                    let who = h.name(life);
+                    wrong.push(format!("{who} could not make change {n}, though all is well"));
+                }
                 match how {
-                    MapEnd::Done(answer) => call.ended = (at < end).then(|| (at.0, had(answer))),
-                    _ if must_succeed(life, Time(call.begun), Time(call.begun)) => {
-                        wrong.push(format!(
-                            "{} could not make change {n}, though all is well",
-                            h.name(life)
-                        ));
-                    }
+                    MapEnd::Done(answer) => call.ended = Some((at.0, had(answer))),
                     MapEnd::NotDone => drop(calls.remove(n)),
                     MapEnd::Unknown => {}
                 }
             }
-            MapFact::Copy(copy) if must_succeed(life, at, at) => copies.push((at, life, copy)),
+            MapFact::Copy(copy) if is_primary => copies.push((at, life, copy)),
             MapFact::Copy(_) | MapFact::InStep(_) => {}
         }
     }
@@ -53,22 +57,19 @@ pub fn check(h: &History) -> Vec<Violation> {
         wrong.push(format!("the copies of {} and {} differ at rest", h.name(*a), h.name(*b)));
     }
     let mut by_key: BTreeMap<String, Calls> = BTreeMap::new();
-    for call in calls.into_values().filter(|c| c.begun < end.0) {
+    for call in calls.into_values() {
         by_key.entry(call.op.key().to_owned()).or_default().push(call);
     }
     for (key, mut calls) in by_key {
-        calls.extend(
-            copies.first().filter(|(at, ..)| *at < end).map(|(at, _, copy)| read(copy, &key, *at)),
-        );
-        match linear::check(&Map, &calls) {
-            Verdict::Linearizable => {}
-            Verdict::Not { stuck } => {
-                wrong.push(format!("no order explains the changes of {key}: {stuck}"))
+        calls.extend(copies.first().map(|(at, _, copy)| read(copy, &key, *at)));
+        let why = not_linearizable("K6", reset, |end| {
+            let mut before: Calls = calls.iter().filter(|c| c.begun < end.0).cloned().collect();
+            for call in &mut before {
+                call.ended.take_if(|(at, _)| *at >= end.0);
             }
-            Verdict::Undecided { steps } => {
-                wrong.push(format!("no order for {key} was found in {steps} steps"))
-            }
-        }
+            linear::check(&Map, &before)
+        });
+        wrong.extend(why.map(|why| format!("key {key} {why}")));
     }
     wrong.into_iter().map(|text| Violation::new("K6", text)).collect()
 }
@@ -150,9 +151,9 @@ mod tests {
         let mut h = together();
         change(&mut h, A, 1, MapEnd::Done(Value::Null));
         change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
-        assert_eq!(check(&h), []);
+        assert_eq!(check(&h, 3), []);
         change(&mut h, C, 3, MapEnd::Done(Value::Int(1)));
-        assert_eq!(names(&check(&h)), ["K6"]);
+        assert_eq!(names(&check(&h, 3)), ["K6"]);
     }
 
     #[test]
@@ -161,7 +162,7 @@ mod tests {
             let mut h = together();
             change(&mut h, A, 1, end);
             change(&mut h, B, 2, MapEnd::Done(Value::Int(1)));
-            assert_eq!(check(&h).is_empty(), fits);
+            assert_eq!(check(&h, 3).is_empty(), fits);
         }
     }
 
@@ -182,7 +183,7 @@ mod tests {
                 copy.carry_out(put(value));
                 push(&mut h, life, What::Map(MapFact::Copy(copy)));
             }
-            assert_eq!(check(&h).is_empty(), fits, "{values:?}");
+            assert_eq!(check(&h, 3).is_empty(), fits, "{values:?}");
         }
     }
 }

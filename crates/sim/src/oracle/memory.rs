@@ -7,7 +7,7 @@
 //! however many came and went.
 
 use super::faults::by;
-use super::{Conditions, Violation};
+use super::{Conditions, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use rgroups_core::event::{WindowGauge, WindowKind};
@@ -45,6 +45,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     if let Some(end) = end {
         for life in super::convergence::alive_at(h, end) {
             let Some(list) = last.get(&life) else { continue };
+            ["F3", "F4"].into_iter().for_each(|i| tally::checked(i, list.len()));
             found.extend(empty(h, life, list));
             found.extend(only_members(h, life, list, end));
         }
@@ -61,7 +62,7 @@ fn below_ceiling(
 ) -> Option<Violation> {
     let ceiling = multicast_ceiling(c);
     let held: u64 = list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum();
-    (held > ceiling).then(|| {
+    tally::violates("F1", held <= ceiling, None).then(|| {
         let text = format!("{} holds {held} bytes of multicasts, limit {ceiling}", h.name(life));
         Violation::new("F1", text)
     })
@@ -83,7 +84,7 @@ fn all_buffers(h: &History, c: &Conditions, life: Life, sum: u64) -> Option<Viol
     let peers = (h.lives.len() as u64).max(c.members);
     let each = POOLS * SENT_RECEIVED_AND_GRANTED_IN_ADVANCE * (c.max_credits + c.largest_message);
     let ceiling = multicast_ceiling(c) + peers * each;
-    (sum > ceiling).then(|| {
+    tally::violates("F2", sum <= ceiling, None).then(|| {
         let text = format!("{} buffers {sum} bytes, limit {ceiling}", h.name(life));
         Violation::new("F2", text)
     })
@@ -108,6 +109,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
                 }
             }
             What::Left { .. } => {
+                tally::checked("F5", 1);
                 if let Some((connections, timer)) = last.get(&life).filter(|l| **l != (0, false)) {
                     let text = format!("{connections} connections open, timer: {timer}");
                     found.push(by(h, "F5", life, &format!("has left with {text}")));

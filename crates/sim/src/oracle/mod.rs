@@ -12,6 +12,7 @@ pub mod convergence;
 pub mod counters;
 pub mod credits;
 pub mod delivery;
+mod exclusions;
 mod faults;
 pub mod floors;
 mod limit;
@@ -32,6 +33,7 @@ pub mod synchrony;
 pub mod tails;
 pub mod tally;
 pub mod timeliness;
+mod transfers;
 pub mod transport;
 pub mod twins;
 pub mod uniform;
@@ -45,6 +47,7 @@ pub use limit::Limit;
 use crate::history::{History, Phase, What};
 use bounds::Bounds;
 use std::fmt;
+use transfers::{Views, in_stack_order};
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,47 +113,47 @@ pub struct Windows {
 /// Everything that was broken, at most a few of each kind.
 #[must_use]
 pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
+    // Both are `h` itself unless a state transfer held back views.
+    let (seen, installed) = (&in_stack_order(h, Views::Seen), &in_stack_order(h, Views::Installed));
     let mut found = Vec::new();
     found.extend(broken_rules(h));
     found.extend(views::check(h));
     found.extend(accuracy::check(h, c));
-    found.extend(roles::check(h, c));
-    found.extend(timeliness::check(h, c));
+    found.extend(roles::check(installed, c));
+    found.extend(timeliness::check(installed, c));
     found.extend(convergence::check(h));
-    found.extend(progress::check(h, c));
+    found.extend(progress::check(installed, c));
     found.extend(transport::check(h));
     found.extend(observability::check(h));
-    if c.states {
-        found.extend(states::check(h));
-    } else {
-        found.extend(delivery::check(h, c));
-        found.extend(tails::check(h));
-        found.extend(sync::check(h, c));
-    }
+    found.extend(states::check(h));
+    found.extend(delivery::check(h, c));
+    found.extend(tails::check(seen));
+    found.extend(sync::check(installed, c));
     found.extend(synchrony::check(h, c));
     if c.ordered {
         found.extend(order::check(h));
-        found.extend(sequencer::check(h, c));
+        found.extend(sequencer::check(seen, c));
     }
-    found.extend(counters::check(h));
-    found.extend(maps::check(h));
-    found.extend(locks::check(h));
+    found.extend(counters::check(h, c.members));
+    found.extend(maps::check(h, c.members));
+    found.extend(locks::check(h, c.members));
     found.extend(wire::check(h, c));
     if c.flow_control {
-        found.extend(credits::check(h, c));
+        found.extend(credits::check(installed, c));
     }
     found.extend(memory::check(h, c));
     if let Some(w) = &c.windows {
-        found.extend(windows::check(h, c, w));
+        found.extend(windows::check(installed, c, w));
     }
     found.extend(stability::check(h));
-    found.extend(calls::check(h, c));
-    found.extend(primary::check(h));
+    found.extend(calls::check(installed, c));
+    found.extend(primary::check(installed, c.members));
     shorten(found)
 }
 
 /// Facts that are broken promises in themselves.
 fn broken_rules(h: &History) -> Vec<Violation> {
+    tally::checked("F7", 1);
     let of = |what: &What| match what {
         What::Livelock => Some(("F7", "too many steps without time passing".to_owned())),
         What::Panicked(why) => Some(("PANIC", why.clone())),

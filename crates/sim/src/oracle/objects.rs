@@ -1,50 +1,83 @@
-//! What uses of shared objects have in common: how long they may last, and when they must succeed.
+//! What operations on locks, counters and maps have in common: how long they may last, when they must
+//! succeed, and that they are linearizable.
 
-use super::faults::{Faults, Kind, slowest};
-use super::primary;
+use super::faults::Faults;
+use super::{Limit, primary, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase};
+use crate::linear::Verdict;
 use rgroups_core::{Duration, Time};
 
-/// How long uses may last.
-pub(super) struct Patience<'a> {
+/// Checks the timeouts of operations.
+pub(super) struct Timeouts<'a> {
     history: &'a History,
     faults: Faults,
     over: Time,
 }
 
-impl<'a> Patience<'a> {
+impl<'a> Timeouts<'a> {
     pub(super) fn of(history: &'a History) -> Self {
         let over = history.facts.last().map_or(Time::ZERO, |f| f.at);
         Self { history, faults: Faults::of(history), over }
     }
 
-    /// Whether a use lasted longer than its time, although its process ran. Clocks of nodes run up to a
-    /// fiftieth too slowly.
-    pub(super) fn is_over(
+    /// Whether an operation outlasted its timeout while its process was running.
+    pub(super) fn is_late(
         &self,
+        invariant: &'static str,
         by: Life,
-        begun: Time,
-        ended: Option<Time>,
+        (begun, ended): (Time, Option<Time>),
         within: Duration,
     ) -> bool {
         let h = self.history;
-        let gone = h.end_of(by).map_or(self.over, |i| h.facts[i].at);
-        let ended = ended.unwrap_or(gone);
-        let stopped = self.faults.spans().iter().any(|s| {
-            s.kind == Kind::Frozen && s.of == Some(by) && s.from <= ended && s.to >= begun
-        });
-        let allowed = within + within / 40 + Duration::from_millis(10);
-        ended.since(begun) > allowed + slowest(h, by) * 2 && !stopped
+        let ended = ended.unwrap_or_else(|| h.end_of(by).map_or(self.over, |i| h.facts[i].at));
+        self.faults.is_late(h, invariant, by, begun..ended, within)
     }
 }
 
-/// Whether a use by a member from one moment to another one must succeed: all is well again, and the
-/// member is in the primary view.
-pub(super) fn must_succeed(h: &History) -> impl Fn(Life, Time, Time) -> bool {
-    let since = h.phase(Phase::Converged).map(|i| h.facts[i].at);
-    let trust = primary::trust(h);
-    move |by, begun, ended| {
-        since.is_some_and(|at| begun >= at) && primary::trusts(&trust, by, begun, ended)
+/// Checks that operations succeed once the group has converged.
+pub(super) struct Availability {
+    since: Option<Time>,
+    limit: Option<Limit>,
+}
+
+impl Availability {
+    pub(super) fn of(h: &History, members: u64) -> Self {
+        let since = h.phase(Phase::Converged).map(|i| h.facts[i].at);
+        Self { since, limit: primary::lost_majority(h, members) }
+    }
+
+    /// Whether the outcome of an operation that began at `begun` is a violation.
+    pub(super) fn violates(&self, invariant: &'static str, begun: Time, succeeded: bool) -> bool {
+        self.since.is_some_and(|at| begun >= at)
+            && tally::violates(invariant, succeeded, self.limit)
+    }
+}
+
+/// Checks the history of one object, and describes a violation. `check` judges the operations before
+/// a given time. If the object was reset at some time, the operations before that must still be
+/// linearizable.
+pub(super) fn not_linearizable(
+    invariant: &'static str,
+    reset: Option<(Time, Limit)>,
+    check: impl Fn(Time) -> Verdict,
+) -> Option<String> {
+    let whole = check(Time(u64::MAX));
+    let verdict = match reset {
+        Some((at, limit)) if !matches!(whole, Verdict::Linearizable) => {
+            tally::violates(invariant, false, Some(limit));
+            check(at)
+        }
+        Some((_, limit)) => {
+            tally::violates(invariant, true, Some(limit));
+            whole
+        }
+        None => whole,
+    };
+    tally::checked(invariant, 1);
+    match verdict {
+        Verdict::Linearizable => None,
+        Verdict::Not { stuck } => Some(format!("is not linearizable: {stuck}")),
+        Verdict::Undecided { steps } => Some(format!("was not linearized in {steps} steps")),
     }
 }

@@ -1,8 +1,8 @@
 //! N1: what goes wrong is told. An exclusion has an accusation, a merge is shown to everybody whom it
 //! concerns, and a sender that stands still hears for whom.
 
-use super::Violation;
 use super::faults::{by, is_within};
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use rgroups_core::{Duration, Trace, Uuid};
@@ -33,17 +33,20 @@ fn exclusion(h: &History, life: Life) -> Option<Violation> {
     h.views_of(life).windows(2).find_map(|pair| {
         let ((_, before), (at, view)) = (&pair[0], &pair[1]);
         // A merge is its own cause, also one that this member was not in.
-        let follows = !view.is_merge() && view.id.id == before.id.id + 1;
+        if view.is_merge() {
+            return None;
+        }
+        let follows = view.id.id == before.id.id + 1;
         // A successor that has missed the view of a joiner excludes nobody: it never knew of it.
         let of_creator = h.views_of(h.life_of(view.id.creator)?);
         let rival =
             |v: &rgroups_core::View| v.is_merge() && v.id.id == before.id.id && v.id != before.id;
         let follows = follows && !of_creator.iter().any(|(_, v)| rival(v));
         let knew = |m: Uuid| of_creator.iter().any(|(_, v)| v.id.id < view.id.id && v.contains(m));
-        let gone = before
-            .without(view)
-            .into_iter()
-            .find(|m| follows && knew(*m) && !is_explained(*m, *at))?;
+        let gone = before.without(view).into_iter().find(|m| {
+            let limit = (!follows || !knew(*m)).then_some(Limit::ConcurrentViews);
+            tally::violates("N1", is_explained(*m, *at), limit)
+        })?;
         let text =
             format!("loses {} in view {}, and nobody was told why", h.name_of(gone), view.id.id);
         Some(by(h, "N1", life, &text))
@@ -61,10 +64,9 @@ fn hidden_merge(h: &History, life: Life) -> Option<Violation> {
             let theirs = h.life_of(m).map(|l| h.views_of(l)).unwrap_or_default();
             theirs.iter().any(|(_, v)| v.id.id <= before.id.id && v.contains(h.id(life)))
         };
-        let back = view
-            .without(before)
-            .into_iter()
-            .find(|m| gone.contains(m) && !view.is_merge() && had_view(*m))?;
+        let back = view.without(before).into_iter().find(|m| {
+            gone.contains(m) && had_view(*m) && tally::violates("N1", view.is_merge(), None)
+        })?;
         let text = format!(
             "has {} back in view {}, and was told of no merge",
             h.name_of(back),
@@ -87,7 +89,8 @@ fn block(h: &History, life: Life) -> Option<Violation> {
             _ => false,
         });
         let text = || format!("waits for credit since {}, and is not told", f.at);
-        (!ends && is_within(h, f.at + LONG)).then(|| by(h, "N1", life, &text()))
+        (is_within(h, f.at + LONG) && tally::violates("N1", ends, None))
+            .then(|| by(h, "N1", life, &text()))
     })
 }
 

@@ -2,7 +2,7 @@
 //! install the same views one after the other. That nothing is lost or comes twice is C1 to C6,
 //! and D2 (`sequencer`).
 
-use super::Violation;
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::ViewId;
@@ -21,9 +21,13 @@ pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     for (i, (a, of_a)) in lives.iter().enumerate() {
         for (b, of_b) in &lives[i + 1..] {
-            found.extend(
-                runs(of_a, of_b).into_iter().find_map(|(x, y)| difference(h, *a, &x, *b, &y)),
-            );
+            let runs = runs(of_a, of_b);
+            tally::checked("D1", runs.len());
+            found.extend(runs.iter().find_map(|(x, y)| difference(h, *a, x, *b, y)));
+            if runs.len() > 1 {
+                let same = difference(h, *a, &all(of_a), *b, &all(of_b)).is_none();
+                tally::violates("D1", same, Some(Limit::SeparatedMembers));
+            }
         }
     }
     found
@@ -53,11 +57,14 @@ fn runs(a: &[Stay], b: &[Stay]) -> Vec<(Vec<MessageId>, Vec<MessageId>)> {
             continue;
         };
         let together = a[i..].iter().zip(&b[j..]).take_while(|(x, y)| x.view == y.view).count();
-        let all = |s: &[Stay]| s.iter().flat_map(|s| s.delivered.iter().copied()).collect();
         runs.push((all(&a[i..i + together]), all(&b[j..j + together])));
         i += together;
     }
     runs
+}
+
+fn all(stays: &[Stay]) -> Vec<MessageId> {
+    stays.iter().flat_map(|s| s.delivered.iter().copied()).collect()
 }
 
 fn difference(

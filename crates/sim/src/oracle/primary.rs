@@ -1,14 +1,17 @@
 //! P: primary views, where the stack has PRIMARY. Never two at a time, one chain, and in the end
 //! everybody knows.
 
-use super::Violation;
+use super::convergence::alive_at;
+use super::faults::Faults;
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use rgroups_core::{Primacy, Time, Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// For so long a member trusted a view.
-pub(super) struct Trust {
+struct Trust {
     life: Life,
     view: ViewId,
     from: Time,
@@ -17,16 +20,16 @@ pub(super) struct Trust {
 
 /// Checks P1, P2 and P3.
 #[must_use]
-pub fn check(h: &History) -> Vec<Violation> {
+pub fn check(h: &History, members: u64) -> Vec<Violation> {
     let trust = trust(h);
     let mut found = two_at_a_time(h, &trust);
     found.extend(broken_chain(h));
-    found.extend(undecided(h, &trust));
+    found.extend(undecided(h, members, &trust));
     found
 }
 
 /// Who trusted which view when.
-pub(super) fn trust(h: &History) -> Vec<Trust> {
+fn trust(h: &History) -> Vec<Trust> {
     let mut all: Vec<Trust> = Vec::new();
     let mut open: BTreeMap<Life, usize> = BTreeMap::new();
     for f in &h.facts {
@@ -52,9 +55,29 @@ pub(super) fn trust(h: &History) -> Vec<Trust> {
     all
 }
 
-/// Whether `life` took its view for the primary one all the time.
-pub(super) fn trusts(trust: &[Trust], life: Life, from: Time, to: Time) -> bool {
-    trust.iter().any(|t| t.life == life && t.from <= from && to < t.to)
+/// The chains of primary views. A view with no member of an earlier primary view begins a new chain.
+pub(super) struct Chains {
+    by_view: BTreeMap<ViewId, usize>,
+    trust: Vec<Trust>,
+}
+
+impl Chains {
+    pub(super) fn of(h: &History) -> Self {
+        let formed = formed(h);
+        let mut by_view = BTreeMap::new();
+        for (i, (_, view)) in formed.iter().enumerate() {
+            let related = |v: &View| v.members.iter().any(|m| view.contains(*m));
+            let parent = formed[..i].iter().rfind(|(_, v)| related(v));
+            by_view.insert(view.id, parent.map_or(i, |(_, v)| by_view[&v.id]));
+        }
+        Self { by_view, trust: trust(h) }
+    }
+
+    /// The chain of the last view that `life` took for primary up to this time.
+    pub(super) fn at(&self, life: Life, at: Time) -> Option<usize> {
+        let last = self.trust.iter().rfind(|t| t.life == life && t.from <= at)?;
+        self.by_view.get(&last.view).copied()
+    }
 }
 
 /// When a quorum of processes began anew, none of which was in a primary view before.
@@ -87,19 +110,21 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
     formed
 }
 
-/// P1. Processes that begin anew know nothing of those that go on elsewhere (docs/partitions.md): what
-/// comes after is not judged.
+/// P1.
 fn two_at_a_time(h: &History, trust: &[Trust]) -> Vec<Violation> {
-    let end = began_anew(h).unwrap_or(Time(u64::MAX));
+    let chains = Chains::of(h).by_view;
     let mut found = Vec::new();
     let mut newest: Option<&Trust> = None;
-    let mut sorted: Vec<&Trust> = trust.iter().filter(|t| t.from < end).collect();
+    let mut sorted: Vec<&Trust> = trust.iter().collect();
     sorted.sort_by_key(|t| t.from);
     // Of those before, the one that lasts longest of another view is the one to meet.
     let mut ends: BTreeMap<ViewId, &Trust> = BTreeMap::new();
     for t in sorted {
         if newest.is_some_and(|n| n.view != t.view) || newest.is_none() {
-            let other = ends.values().find(|e| e.view != t.view && e.to > t.from);
+            let other = ends.values().filter(|e| e.view != t.view).find(|e| {
+                let restarted = chains.get(&e.view) != chains.get(&t.view);
+                tally::violates("P1", e.to <= t.from, restarted.then_some(Limit::QuorumRestart))
+            });
             if let Some(o) = other {
                 found.push(Violation::new(
                     "P1",
@@ -146,6 +171,7 @@ fn broken_chain(h: &History) -> Vec<Violation> {
         let counts = |m: &&Uuid| !left_before(m, if next.contains(**m) { installed } else { *at });
         let base: BTreeSet<Uuid> = before.members.iter().filter(counts).copied().collect();
         let stay = base.iter().filter(|m| next.contains(**m)).count();
+        tally::checked("P2", 1);
         if next.id.id <= before.id.id || (stay * 2 <= base.len() && !base.is_empty()) {
             let text = format!(
                 "view {} follows view {} with {stay} of its {} members",
@@ -163,18 +189,63 @@ fn first_installed(h: &History, view: ViewId) -> Option<usize> {
     h.facts.iter().position(|f| matches!(&f.what, What::View(v) if v.id == view))
 }
 
-/// P3: where nobody died, everybody takes the last view for the primary one when the run is at rest.
-fn undecided(h: &History, trust: &[Trust]) -> Vec<Violation> {
-    let has_primary = h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::Primary { .. })));
-    let died = h.facts.iter().any(|f| matches!(f.what, What::Died { .. }));
-    let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary && !died) else {
-        return Vec::new();
+/// The limit that applies if the members that are alive at rest cannot form a primary view: they are
+/// fewer than the quorum that founds one, or no majority of a view that they must succeed. That is the
+/// last primary view that one of them trusted, and each later view that may have become primary.
+pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
+    let rest = h.phase(Phase::AtRest)?;
+    let alive = alive_at(h, rest);
+    let survivors: BTreeSet<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
+    let quorum = members as usize / 2 + 1;
+    let last = trust(h).iter().filter(|t| alive.contains(&t.life)).map(|t| t.view).max();
+    if last.is_none() && survivors.len() < quorum {
+        return Some(Limit::LostMajority);
+    }
+    let mut views: Vec<Arc<View>> =
+        alive.iter().flat_map(|l| h.views_of(*l)).map(|v| v.1).collect();
+    views.retain(|v| Some(v.id) >= last);
+    views.sort_by_key(|v| v.id);
+    let faults = Faults::of(h);
+    // A leave lowers the majority only if the survivors heard of it.
+    let resigned = |m: Uuid| {
+        let Some(life) = h.life_of(m) else { return false };
+        let (Some(asked), Some(end)) = (h.departure_of(life), h.end_of(life)) else { return false };
+        let last_view = h.views_of(life).pop();
+        end < rest
+            && matches!(h.facts[end].what, What::Left { confirmed: true })
+            && last_view.is_some_and(|(_, v)| v.members.iter().any(|m| survivors.contains(m)))
+            && faults.none_in(h.facts[asked].at, h.facts[end].at)
     };
-    let at = h.facts[rest].at;
+    let is_lost = |v: &View| {
+        let voters = v.members.iter().filter(|m| !resigned(**m)).count();
+        v.members.iter().filter(|m| survivors.contains(m)).count() * 2 <= voters
+    };
+    // A view that is no majority of the last primary one was never a candidate.
+    let base = views.iter().find(|v| Some(v.id) == last);
+    let is_candidate = |v: &View| match base {
+        Some(base) => {
+            let left = |m: Uuid| h.life_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
+            let voters = base.members.iter().filter(|m| v.contains(**m) || !left(**m)).count();
+            base.members.iter().filter(|m| v.contains(**m)).count() * 2 > voters
+        }
+        None => true,
+    };
+    views.iter().any(|v| is_candidate(v) && is_lost(v)).then_some(Limit::LostMajority)
+}
+
+fn has_asked_to_leave(h: &History, life: Life, end: usize) -> bool {
+    h.facts_of(life).any(|(i, f)| i < end && matches!(f.what, What::LeaveAsked))
+}
+
+/// P3: at rest everybody takes its view for the primary one, unless the majority was lost.
+fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
+    let has_primary = h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::Primary { .. })));
+    let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
+    let (at, limit) = (h.facts[rest].at, lost_majority(h, members));
     let here = |l: &Life| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
     let trusts = |l: &Life| trust.iter().any(|t| t.life == *l && t.from <= at && at < t.to);
     h.all_lives()
-        .filter(|l| here(l) && !trusts(l))
+        .filter(|l| here(l) && tally::violates("P3", trusts(l), limit))
         .map(|l| {
             let text = format!("{} does not know its view for the primary one", h.name(l));
             Violation::new("P3", text)
@@ -202,7 +273,7 @@ mod tests {
         says(&mut h, B, 3, A, 2);
         install(&mut h, B, 4, B, &[B, C]);
         says(&mut h, B, 4, B, 2);
-        assert_eq!(names(&check(&h)), Vec::<&str>::new());
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
@@ -211,7 +282,7 @@ mod tests {
         says(&mut h, A, 3, A, 100);
         install(&mut h, B, 4, B, &[B, C]);
         says(&mut h, B, 4, B, 100);
-        assert_eq!(names(&check(&h)), ["P1"]);
+        assert_eq!(names(&check(&h, 3)), ["P1"]);
     }
 
     #[test]
@@ -220,7 +291,7 @@ mod tests {
         says(&mut h, A, 3, A, 1);
         install(&mut h, C, 4, C, &[C]);
         says(&mut h, C, 4, C, 1);
-        assert_eq!(names(&check(&h)), ["P2"]);
+        assert_eq!(names(&check(&h, 3)), ["P2"]);
     }
 
     #[test]
@@ -230,7 +301,7 @@ mod tests {
         says(&mut h, A, 3, A, 1);
         install(&mut h, B, 0, B, &[B, C]);
         says(&mut h, B, 0, B, 1);
-        assert_eq!(names(&check(&h)), Vec::<&str>::new());
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
@@ -241,7 +312,7 @@ mod tests {
         push(&mut h, B, What::LeaveAsked);
         install(&mut h, C, 4, C, &[C]);
         says(&mut h, C, 4, C, 1);
-        assert_eq!(names(&check(&h)), Vec::<&str>::new());
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
@@ -251,7 +322,7 @@ mod tests {
         install(&mut h, A, 4, A, &[A, B]);
         push(&mut h, B, What::LeaveAsked);
         says(&mut h, A, 4, A, 1);
-        assert_eq!(names(&check(&h)), Vec::<&str>::new());
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]
@@ -261,7 +332,7 @@ mod tests {
         push(&mut h, B, What::LeaveAsked);
         install(&mut h, A, 4, A, &[A, B]);
         says(&mut h, A, 4, A, 1);
-        assert_eq!(names(&check(&h)), ["P2"]);
+        assert_eq!(names(&check(&h, 3)), ["P2"]);
     }
 
     #[test]
@@ -271,7 +342,34 @@ mod tests {
         says(&mut h, A, 3, A, 100);
         install(&mut h, B, 0, B, &[B, C]);
         says(&mut h, B, 0, B, 100);
-        assert_eq!(names(&check(&h)), Vec::<&str>::new());
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
+    }
+
+    #[test]
+    fn a_crash_excuses_p3_only_if_it_took_the_majority() {
+        for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
+            let mut h = together();
+            says(&mut h, A, 3, A, 1);
+            crashed.iter().for_each(|l| push(&mut h, *l, What::Died { power_off: false }));
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(names(&check(&h, 3)), expected);
+        }
+    }
+
+    #[test]
+    fn members_that_left_do_not_excuse_p3_unless_no_quorum_ever_formed() {
+        for (was_primary, expected) in [(true, vec!["P3"]), (false, vec![])] {
+            let mut h = together();
+            let (view, lasts) = (view(3, A, &[A]).id, Duration::ZERO);
+            let primacy = if was_primary { Primacy::Yes } else { Primacy::No };
+            push(&mut h, A, What::Trace(Trace::Primary { view, primacy, lasts }));
+            for life in [B, C] {
+                push(&mut h, life, What::LeaveAsked);
+                push(&mut h, life, What::Left { confirmed: true });
+            }
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(names(&check(&h, 3)), expected);
+        }
     }
 
     #[test]
@@ -280,6 +378,6 @@ mod tests {
         says(&mut h, A, 3, A, 100);
         says(&mut h, B, 3, A, 100);
         phase(&mut h, Phase::AtRest);
-        assert_eq!(names(&check(&h)), ["P3"]);
+        assert_eq!(names(&check(&h, 3)), ["P3"]);
     }
 }

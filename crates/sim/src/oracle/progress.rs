@@ -4,7 +4,7 @@ use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{Faults, Kind, by, is_within, position_after};
 use super::timeliness::view_at;
-use super::{Conditions, Violation};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{Fact, History, What};
 use crate::network::Host;
@@ -27,8 +27,8 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         let lasts = changes.get(i + 1).is_none_or(|next| next.at > deadline);
         let mut others = faults.spans().iter().filter(|s| s.kind != Kind::Split);
         let hampered = others.any(|s| s.from <= deadline && s.to > change.at);
-        if !cut.is_empty() && lasts && !hampered && is_within(h, deadline) {
-            found.extend(sides(h, cut, deadline));
+        if !cut.is_empty() && lasts && is_within(h, deadline) {
+            found.extend(sides(h, cut, deadline, hampered));
         }
     }
     found
@@ -43,15 +43,15 @@ fn is_change(what: &What) -> bool {
 }
 
 /// B3: those who reach each other, and nobody else, have one view of just themselves.
-fn sides(h: &History, cut: &[(Host, Host)], at: Time) -> Vec<Violation> {
+fn sides(h: &History, cut: &[(Host, Host)], at: Time, hampered: bool) -> Vec<Violation> {
     let alive = alive_at(h, position_after(h, at));
     let reaches = |a: Life, b: Life| !cut.contains(&(h.lives[a.0].host, h.lives[b.0].host));
     let side =
         |a: Life| -> Vec<Life> { alive.iter().copied().filter(|b| reaches(a, *b)).collect() };
     // With cuts of one direction, or of some pairs, there are no sides.
-    if !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a))) {
-        return Vec::new();
-    }
+    let partial = !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a)));
+    let limit = partial.then_some(Limit::PartialConnectivity);
+    let limit = limit.or(hampered.then_some(Limit::DeadlinesDuringFaults));
     let is_settled = |life: Life| {
         let expected: BTreeSet<Uuid> = side(life).into_iter().map(|l| h.id(l)).collect();
         let view = view_at(h, life, at);
@@ -59,7 +59,8 @@ fn sides(h: &History, cut: &[(Host, Host)], at: Time) -> Vec<Violation> {
             && view.is_some_and(|v| expected == v.members.iter().copied().collect())
     };
     let text = format!("is not in one view with its side of the split at {at}");
-    alive.iter().filter(|l| !is_settled(**l)).map(|l| by(h, "B3", *l, &text)).collect()
+    let unsettled = alive.iter().filter(|l| tally::violates("B3", is_settled(**l), limit));
+    unsettled.map(|l| by(h, "B3", *l, &text)).collect()
 }
 
 /// B4: five views, and four for each change and each time that failure detection takes.
@@ -70,7 +71,9 @@ fn storms(h: &History, changes: &[&Fact], bounds: &Bounds) -> Vec<Violation> {
     };
     let storm = |life| {
         let times = h.views_of(life).into_iter().map(|(i, _)| h.facts[i].at);
-        let (views, at) = (1..).zip(times).find(|(views, at)| *views > limit(*at))?;
+        let (views, at) = (1..)
+            .zip(times)
+            .find(|(views, at)| tally::violates("B4", *views <= limit(*at), None))?;
         Some(by(h, "B4", life, &format!("has installed {views} views at {at}")))
     };
     h.all_lives().filter_map(storm).collect()

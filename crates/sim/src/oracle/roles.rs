@@ -3,7 +3,7 @@
 use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{Faults, by};
-use super::{Conditions, Violation};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use crate::transcript;
@@ -47,6 +47,7 @@ fn single_hand_over(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violat
     let mut found = Vec::new();
     for same_number in by_number(h).values() {
         let views: Vec<&Installed> = same_number.values().collect();
+        tally::checked("A7", usize::from(views.len() == 1));
         for (i, v) in views.iter().enumerate() {
             for w in &views[i + 1..] {
                 found.extend(set_apart(h, v, w, &calm));
@@ -79,11 +80,14 @@ fn set_apart(
 ) -> Option<Violation> {
     let of_both = |life: &Life| v.view.contains(h.id(*life)) && w.view.contains(h.id(*life));
     let ours = v.by.iter().filter(|(l, _)| of_both(l));
-    let mut pairs = ours.flat_map(|(p, at)| {
+    let pairs = ours.flat_map(|(p, at)| {
         let theirs = w.by.iter().filter(|(l, _)| of_both(l));
         theirs.map(move |(q, then)| (*p, *q, *at, *then))
     });
-    let (p, q, ..) = pairs.find(|(_, _, at, then)| calm(*at.min(then), *at.max(then)))?;
+    let (p, q, ..) = pairs.into_iter().find(|(_, _, at, then)| {
+        let disturbed = !calm(*at.min(then), *at.max(then));
+        tally::violates("A7", false, disturbed.then_some(Limit::ConcurrentViews))
+    })?;
     let (a, b) = (transcript::view(&v.view, h), transcript::view(&w.view, h));
     let text = format!("{} installed {a}, {} {b}, without a fault", h.name(p), h.name(q));
     Some(Violation::new("A7", text))
@@ -97,7 +101,7 @@ fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
         let Some((_, view)) = views.iter().rev().find(|(i, _)| *i < position) else { continue };
         let first = view.coordinator() == h.id(life);
         let acts = role_at(h, life, position) == Some("coordinator");
-        if first != acts {
+        if tally::violates("A16", first == acts, None) {
             let shown = transcript::view(view, h);
             let what = if acts { "acts as coordinator" } else { "does not act as coordinator" };
             found.push(by(h, "A16", life, &format!("{what} of {shown}")));

@@ -4,10 +4,11 @@
 //! excluded and came back; and those who go together from a view to one in which another member orders
 //! have the same part of the stream of the one that ordered before, whoever sent the messages.
 
-use super::faults::{Faults, Kind, is_within};
+use super::faults::{Faults, is_within};
 use super::synchrony::sent_in;
 use super::timeliness::TAIL_REPAIR;
-use super::{Conditions, Violation, delivery};
+use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, delivery, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::{Time, Trace, View, ViewId, tag};
@@ -23,10 +24,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         together.entry((p.view.id, p.next.id)).or_default().push(p);
     }
     let sent_in = sent_in(h);
-    // What a state contains is not delivered; that nothing is missing in one is I1 and I2.
-    for of_one in together.values().filter(|_| !c.states) {
-        let Some((first, others)) = of_one.split_first() else { continue };
-        found.extend(others.iter().find_map(|p| difference(h, c, first, p, &sent_in)));
+    let transfers = Transfers::of(h);
+    for group in together.values() {
+        for (i, a) in group.iter().enumerate() {
+            let differs = |b| difference(h, c, a, b, &sent_in, &transfers);
+            found.extend(group[i + 1..].iter().find_map(differs));
+        }
     }
     found.extend(held_up(h, c));
     found
@@ -43,7 +46,8 @@ fn repeated(h: &History, life: Life) -> Vec<Violation> {
         What::Delivered { message, multicast: true, .. } => Some(message),
         _ => None,
     });
-    let again = delivered.filter(|m| is_ordered(h, *m) && !seen.insert(*m));
+    let again =
+        delivered.filter(|m| is_ordered(h, *m) && tally::violates("D2", seen.insert(*m), None));
     again.map(|m| delivery::violation(h, "D2", life, m, "ordered, delivered twice")).collect()
 }
 
@@ -57,15 +61,12 @@ struct Passage {
     /// What it delivered until then, and what of it in `view`.
     before: BTreeSet<MessageId>,
     within: BTreeSet<MessageId>,
+    /// Why it need not agree with the others.
+    limit: Option<Limit>,
 }
 
-/// Where a member does not take part in tail repair, or says that it does not know, nothing is
-/// promised.
 fn passages(h: &History, life: Life) -> Vec<Passage> {
     let views = h.views_of(life);
-    if !tag::repairs_tails(h.id(life)) {
-        return Vec::new();
-    }
     let mut passages = Vec::new();
     for (n, pair) in views.windows(2).enumerate() {
         let (view, next) = (&pair[0].1, &pair[1].1);
@@ -73,7 +74,7 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
             continue;
         }
         let (mut before, mut within) = (BTreeSet::new(), BTreeSet::new());
-        let mut knows = true;
+        let mut limit = (!tag::repairs_tails(h.id(life))).then_some(Limit::NoTailRepair);
         for (i, f) in h.facts_of(life).take_while(|(i, _)| *i < pair[1].0) {
             match &f.what {
                 What::Delivered { message, multicast: true, .. } if is_ordered(h, *message) => {
@@ -82,15 +83,15 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
                         within.insert(*message);
                     }
                 }
-                What::Trace(Trace::TailUnknown { .. }) if i > pair[0].0 => knows = false,
+                What::Trace(Trace::TailUnknown { .. }) if i > pair[0].0 => {
+                    limit = limit.or(Some(Limit::UnknownTail))
+                }
                 _ => {}
             }
         }
-        if knows {
-            let came_from = n.checked_sub(1).map(|before| views[before].1.id);
-            let (view, next) = (Arc::clone(view), Arc::clone(next));
-            passages.push(Passage { life, came_from, view, next, before, within });
-        }
+        let came_from = n.checked_sub(1).map(|before| views[before].1.id);
+        let (view, next) = (Arc::clone(view), Arc::clone(next));
+        passages.push(Passage { life, came_from, view, next, before, within, limit });
     }
     passages
 }
@@ -103,16 +104,22 @@ fn difference(
     a: &Passage,
     b: &Passage,
     sent_in: &BTreeMap<MessageId, ViewId>,
+    transfers: &Transfers,
 ) -> Option<Violation> {
     let as_one = a.came_from.is_some() && a.came_from == b.came_from;
     let lack = |has: &Passage, lacks: &Passage| {
-        let counts = |m: &&MessageId| {
+        let violates = |m: &&MessageId| {
             let message = h.message(**m);
             let whole = message.size as u64 <= c.frag_size;
             let here = sent_in.get(*m) == Some(&lacks.view.id);
-            (message.loopback || message.sender != lacks.life) && (here || as_one && whole)
+            let limit = has.limit.or(lacks.limit);
+            let limit = limit.or((!(here || as_one && whole)).then_some(Limit::SentBeforeJoin));
+            let limit = limit.or(transfers.limit(lacks.life, **m, usize::MAX));
+            let holds = lacks.before.contains(*m) || transfers.covers(lacks.life, **m, usize::MAX);
+            (message.loopback || message.sender != lacks.life)
+                && tally::violates("D2", holds, limit)
         };
-        let m = has.within.difference(&lacks.before).find(counts)?;
+        let m = has.within.iter().find(violates)?;
         Some(Violation::new(
             "D2",
             format!(
@@ -131,8 +138,7 @@ fn difference(
 }
 
 /// D3: a send that meets a change of the sequencer ends within the time of a view change, with the
-/// repair of a tail, and of a delivery. Each further death makes the time begin anew. It is judged
-/// where nobody was frozen, slow or out of reach, and where all applications read.
+/// repair of a tail, and of a delivery. Each further fault makes the time begin anew.
 fn held_up(h: &History, c: &Conditions) -> Vec<Violation> {
     let Some(bounds) = &c.bounds else { return Vec::new() };
     let allowed = bounds.view_change() + TAIL_REPAIR + bounds.delivery(true);
@@ -148,14 +154,12 @@ fn held_up(h: &History, c: &Conditions) -> Vec<Violation> {
         for (m, from, to) in sends(h, life) {
             let deadline = faults.deadline(from, None, allowed);
             let since = Time(from.0.saturating_sub(bounds.merge().as_nanos() as u64));
-            let meets = changes.iter().any(|t| *t >= from && *t <= deadline.min(to));
-            let excused = fasting.iter().any(|(f, t)| *f <= deadline && *t >= since)
-                || faults.spans().iter().any(|s| {
-                    !matches!(s.kind, Kind::Death | Kind::Reset)
-                        && s.from <= deadline
-                        && s.to >= since
-                });
-            if meets && !excused && to > deadline && end > deadline && is_within(h, deadline) {
+            let meets = changes.iter().any(|t| *t >= from && *t <= deadline);
+            if !meets || end <= deadline || !is_within(h, deadline) {
+                continue;
+            }
+            let slow_reader = fasting.iter().any(|(f, t)| *f <= deadline && *t >= since);
+            if tally::violates("D3", to <= deadline, slow_reader.then_some(Limit::Backpressure)) {
                 let why =
                     format!("sent at {from}, held up by a change of the sequencer until {to}");
                 found.push(delivery::violation(h, "D3", life, m, &why));

@@ -1,6 +1,6 @@
 //! G: stability and digests. Nothing is discarded that a member may still need.
 
-use super::Violation;
+use super::{Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use crate::transcript;
@@ -23,7 +23,8 @@ pub fn check(h: &History) -> Vec<Violation> {
             }
             What::Trace(Trace::Purged { of, upto }) => {
                 let before = purged.insert((life, *of), *upto).unwrap_or(i64::MIN);
-                if before > *upto {
+                tally::checked("G1", 1);
+                if tally::violates("G3", before <= *upto, None) {
                     let (who, of) = (h.name(life), h.name_of(*of));
                     let text = format!("{who} purged {of} up to {before}, then up to {upto}");
                     found.push(Violation::new("G3", text));
@@ -37,6 +38,7 @@ pub fn check(h: &History) -> Vec<Violation> {
             What::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
                     let before = delivered.insert((life, g.peer), g.delivered);
+                    tally::checked("G2", 1);
                     let shrank = before.is_some_and(|b| b > g.delivered);
                     if shrank || !(g.low <= g.delivered && g.delivered <= g.received) {
                         let text = format!(

@@ -1,8 +1,8 @@
 //! I: calls for a state end in time, and a state and what is delivered after it are together what was
 //! multicast, each message once.
 
-use super::Violation;
 use super::faults::{Faults, by};
+use super::{Limit, Violation, tally};
 use crate::cluster::StateEnded;
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, Phase, What};
@@ -41,7 +41,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 /// other transfers go on meanwhile is judged as in every run.)
 fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
     let What::StateUnread { bytes, window } = f.what else { return None };
-    let life = f.life.filter(|_| bytes > window)?;
+    let life = f.life.filter(|_| tally::violates("I3", bytes <= window, None))?;
     Some(by(h, "I3", life, &format!("holds {bytes} bytes of a state at {}, of {window}", f.at)))
 }
 
@@ -105,18 +105,24 @@ fn in_time(h: &History, fetch: &Fetch<'_>, faults: &Faults) -> Option<Violation>
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
-    let limit = faults.limit(h, fetch.by, began, fetch.within);
     let text = || format!("not over at {ended}, for {:?}", fetch.within);
-    (ended > limit).then(|| fetch.violation(h, "I1", &text()))
+    let late = faults.is_late(h, "I1", fetch.by, began..ended, fetch.within);
+    late.then(|| fetch.violation(h, "I1", &text()))
 }
 
-/// I1: where nothing is wrong, there is a state.
+/// I1: where nothing is wrong, there is a state; a member that is alone is told that there is none.
 fn given_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
-    if fetch.began < h.phase(Phase::FinalRound)? || fetch.provider(h).is_some() {
+    if fetch.began < h.phase(Phase::FinalRound)? {
         return None;
     }
+    let view = h.views_of(fetch.by).into_iter().rfind(|(i, _)| *i < fetch.began);
+    let right = match view.is_some_and(|(_, v)| v.members.len() == 1) {
+        true => matches!(fetch.ended, Some((_, StateEnded::Nobody))),
+        false => fetch.provider(h).is_some(),
+    };
     let how = fetch.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
-    Some(fetch.violation(h, "I1", &format!("nothing is wrong, and it ended with {how}")))
+    let text = format!("nothing is wrong, and it ended with {how}");
+    tally::violates("I1", right, None).then(|| fetch.violation(h, "I1", &text))
 }
 
 /// What the application of a member knew at a moment: states that it was given, and what was delivered since.
@@ -136,6 +142,7 @@ fn known(h: &History, l: Life, until: usize) -> Vec<MessageId> {
 fn another_cut(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     let (provider, taken) = (fetch.provider(h)?, fetch.taken?);
     let asked = fetch.asked(h, provider);
+    tally::checked("I2", 1);
     if asked.iter().any(|i| known(h, provider, *i) == taken) {
         return None;
     }
@@ -166,9 +173,11 @@ fn gap(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     let provider = fetch.provider(h)?;
     let taken = fetch.taken?;
     let cut = fetch.asked(h, provider).into_iter().find(|i| known(h, provider, *i) == taken)?;
-    if [fetch.by, provider].iter().any(|l| !is_undisturbed(h, *l, cut, rest)) {
+    let both = [fetch.by, provider];
+    if both.iter().any(|l| h.departure_of(*l).is_some_and(|i| i < rest)) {
         return None;
     }
+    let limit = both.iter().find_map(|l| disturbance(h, *l, cut..rest));
     let has: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
     let later = h.facts_of(provider).skip_while(|(i, _)| *i < cut).take_while(|(i, _)| *i < rest);
     let lacking = later.filter_map(|(_, f)| match &f.what {
@@ -177,21 +186,19 @@ fn gap(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     });
     // What the reader sends itself it need not be given.
     let due = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
-    let m = { lacking }.find(|m| due(m) && !has.contains(m))?;
+    let m = { lacking }.find(|m| due(m) && tally::violates("I2", has.contains(m), limit))?;
     let text = format!("#{} is neither in it nor delivered after it", m.0);
     Some(fetch.violation(h, "I2", &text))
 }
 
-/// Whether the member lived on, in one part of the group, in which everybody knew what to deliver.
-fn is_undisturbed(h: &History, l: Life, from: usize, to: usize) -> bool {
-    let mut facts = h.facts_of(l).filter(|(i, _)| (from..to).contains(i));
-    let ended = h.departure_of(l).is_some_and(|i| i < to);
-    !ended
-        && !facts.any(|(_, f)| match &f.what {
-            What::View(v) => v.is_merge(),
-            What::Rejoining(_) | What::Trace(Trace::TailUnknown { .. }) => true,
-            _ => false,
-        })
+/// The limit under which a member may deliver other multicasts than the rest `during` these positions.
+fn disturbance(h: &History, l: Life, during: std::ops::Range<usize>) -> Option<Limit> {
+    h.facts_of(l).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.what {
+        What::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
+        What::Rejoining(_) => Some(Limit::SeparatedMembers),
+        What::Trace(Trace::TailUnknown { .. }) => Some(Limit::UnknownTail),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

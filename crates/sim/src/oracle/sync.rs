@@ -3,7 +3,8 @@
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, is_within};
 use super::timeliness::TAIL_REPAIR;
-use super::{Conditions, Violation};
+use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
 use rgroups_core::app::{SyncEnd, SyncOutcome};
@@ -108,10 +109,11 @@ fn calls(h: &History) -> Vec<Call<'_>> {
 struct Progress {
     delivered: BTreeMap<(Uuid, MessageId), usize>,
     taken: BTreeMap<(Uuid, MessageId), usize>,
+    transfers: Transfers,
 }
 
 fn taken(h: &History) -> Progress {
-    let mut p = Progress::default();
+    let mut p = Progress { transfers: Transfers::of(h), ..Progress::default() };
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
@@ -120,6 +122,12 @@ fn taken(h: &History) -> Progress {
             }
             What::Taken(message) => {
                 p.taken.entry((h.id(life), *message)).or_insert(i);
+            }
+            What::StateTaken(state) => {
+                for message in state.iter() {
+                    p.delivered.entry((h.id(life), *message)).or_insert(i);
+                    p.taken.entry((h.id(life), *message)).or_insert(i);
+                }
             }
             _ => {}
         }
@@ -267,7 +275,14 @@ fn is_true(h: &History, call: &Call<'_>, p: &Progress) -> Option<Violation> {
                 || p.taken.get(&(**m, call.message)).is_some_and(|i| *i < call.to)
         }
     };
-    let liar = call.outcome.acknowledged.iter().find(|m| !has(m))?;
+    let limit = |m: Uuid| {
+        let life = h.life_of(m)?;
+        let held = call.level == SyncLevel::OnContiguous
+            && p.transfers.is_fetching(life, call.from..call.to);
+        held.then_some(Limit::HeldBackByState).or(p.transfers.limit(life, call.message, call.to))
+    };
+    let liar =
+        call.outcome.acknowledged.iter().find(|m| tally::violates("H2", has(m), limit(**m)))?;
     let text = format!("{} acknowledged what it has not", h.name_of(*liar));
     Some(violation(h, call.key(), "H2", text))
 }

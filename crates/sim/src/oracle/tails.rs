@@ -3,6 +3,7 @@
 
 use super::Violation;
 use super::faults::{Faults, Kind};
+use super::transfers::Transfers;
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, What};
 use crate::network::Host;
@@ -52,12 +53,12 @@ pub fn check(h: &History) -> Vec<Violation> {
     for p in &passages {
         by_view.entry(p.to.id).or_default().push(p);
     }
-    let sent = sent(h);
+    let (sent, transfers) = (sent(h), Transfers::of(h));
     let mut found = Vec::new();
     for together in by_view.values() {
         let gone: BTreeSet<Uuid> = together.iter().flat_map(|p| p.from.without(&p.to)).collect();
         for s in gone {
-            found.extend(disagreement(h, together, s, &sent));
+            found.extend(disagreement(h, together, s, &sent, &transfers));
         }
     }
     let faults = Faults::of(h);
@@ -269,6 +270,7 @@ fn disagreement(
     together: &[&Passage],
     s: Uuid,
     sent: &BTreeMap<MessageId, usize>,
+    transfers: &Transfers,
 ) -> Option<Violation> {
     let sender = h.life_of(s)?;
     let takes_part = |p: &Passage| tag::repairs_tails(h.id(p.life));
@@ -289,7 +291,11 @@ fn disagreement(
         let counts = |m: &&MessageId| sent.get(*m).is_some_and(|at| *at > start && for_both(*at));
         let mine: BTreeSet<&MessageId> = first_set.iter().filter(counts).collect();
         let theirs: BTreeSet<&MessageId> = set.iter().filter(counts).collect();
-        if let Some(m) = mine.symmetric_difference(&theirs).next() {
+        let is_missing = |m: &&&MessageId| {
+            let lacks = if mine.contains(**m) { p.life } else { first.life };
+            !transfers.replaces(lacks, ***m)
+        };
+        if let Some(m) = mine.symmetric_difference(&theirs).find(is_missing) {
             let (has, lacks) =
                 if mine.contains(*m) { (first.life, p.life) } else { (p.life, first.life) };
             return Some(Violation::new(

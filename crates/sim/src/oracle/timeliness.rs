@@ -4,7 +4,7 @@
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span, by, is_within, position_after};
 use super::roles::role_at;
-use super::{Conditions, Violation};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use crate::transcript;
@@ -40,6 +40,7 @@ fn completeness(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation>
             continue;
         }
         for life in survivors(h, span.from, deadline, failed) {
+            tally::checked("A13", 1);
             let view = view_at(h, life, deadline);
             if let Some(v) = view.filter(|v| v.contains(h.id(failed))) {
                 let text = format!(
@@ -75,11 +76,12 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
         let deadline = started + allowed;
         // Faults of before show themselves within the time of a view change.
         let since = earlier(started, bounds.view_change());
-        let reachable = faults.none_in(since, deadline) && is_within(h, deadline);
-        if !reachable || leaves_before(h, life, deadline) || !is_led(h, life, started, deadline) {
+        let joining = is_within(h, deadline) && !leaves_before(h, life, deadline);
+        if !joining || !is_led(h, life, started, deadline) {
             continue;
         }
-        if view_at(h, life, deadline).is_none() {
+        let limit = (!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults);
+        if tally::violates("A15", view_at(h, life, deadline).is_some(), limit) {
             let text = format!("started at {started} and is in no view at {deadline}");
             found.push(by(h, "A15", life, &text));
         }
@@ -108,14 +110,15 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let deadline = last + bounds.merge();
     let others = all.iter().any(|(_, at)| at.since(*first) > MOMENT && *at <= deadline);
     let left = h.all_lives().any(|l| leaves_before(h, l, deadline));
-    let calm = faults.none_in(Time::ZERO, deadline) && !others && !left;
-    if together.len() < 2 || !calm || !is_within(h, deadline) {
+    let limit = (!faults.none_in(Time::ZERO, deadline)).then_some(Limit::DeadlinesDuringFaults);
+    if together.len() < 2 || others || left || !is_within(h, deadline) {
         return Vec::new();
     }
     let expected: BTreeSet<Uuid> = together.iter().map(|(l, _)| h.id(*l)).collect();
     let lost = together.iter().filter(|(l, _)| {
         let view = view_at(h, *l, deadline);
-        view.is_none_or(|v| v.members.iter().copied().collect::<BTreeSet<_>>() != expected)
+        let formed = view.is_some_and(|v| expected == v.members.iter().copied().collect());
+        tally::violates("A15", formed, limit)
     });
     let text =
         format!("started with all the others and is not in one view with them at {deadline}");

@@ -1,7 +1,7 @@
 //! M3 and M4: what the transport keeps. One connection for each pair, and nothing of strangers.
 
-use super::Violation;
 use super::faults::by;
+use super::{Violation, tally};
 use crate::history::{Fact, History, What};
 
 /// Checks M3 and M4 in what was sampled at rest.
@@ -13,10 +13,12 @@ pub fn check(h: &History) -> Vec<Violation> {
 fn judge(h: &History, f: &Fact) -> Option<Violation> {
     match &f.what {
         What::ConnectedTo(peers) => {
+            tally::checked("M3", peers.len());
             let (_, twice) = peers.iter().enumerate().find(|(i, p)| peers[..*i].contains(p))?;
             Some(by(h, "M3", f.life?, &format!("has two connections to {}", h.name(*twice))))
         }
         What::Knows(peers) => {
+            tally::checked("M4", peers.len());
             let stranger = peers.iter().find(|m| h.life_of(**m).is_none())?;
             Some(by(h, "M4", f.life?, &format!("remembers {stranger}, who is not of this cluster")))
         }

@@ -1,7 +1,8 @@
 //! C17 and O1: two runs of one seed, compared. The same stack gives the same run; another packaging
 //! (smaller packets, messages cut into more parts) gives other runs with the same deliveries.
 
-use super::Violation;
+use super::transfers::Transfers;
+use super::{Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::SendResult;
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// O1: the hashes of the transcripts of the same seed, run twice.
 #[must_use]
 pub fn same_run(seed: u64, first: u64, second: u64) -> Option<Violation> {
-    (first != second).then(|| {
+    tally::violates("O1", first == second, None).then(|| {
         let text = format!("seed {seed} gave the transcripts {first:016x} and {second:016x}");
         Violation::new("O1", text)
     })
@@ -23,8 +24,15 @@ pub fn same_run(seed: u64, first: u64, second: u64) -> Option<Violation> {
 pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     let common: BTreeSet<MessageId> =
         comparable(one).intersection(&comparable(other)).copied().collect();
-    let (a, b) = (sequences(one, &common), sequences(other, &common));
+    // The cut of a state falls elsewhere in each run, so it covers different messages.
+    let transfers = [one, other].map(Transfers::of);
+    let wanted = |to: Life, m: MessageId| {
+        let replaced = |t: &Transfers| t.replaces(to, m);
+        common.contains(&m) && !transfers.iter().any(replaced)
+    };
+    let (a, b) = (sequences(one, wanted), sequences(other, wanted));
     let pairs: BTreeSet<Pair> = a.keys().chain(b.keys()).copied().collect();
+    tally::checked("C17", pairs.len());
     let nothing = Vec::new();
     let differ = pairs.into_iter().filter_map(|pair| {
         let (x, y) = (a.get(&pair).unwrap_or(&nothing), b.get(&pair).unwrap_or(&nothing));
@@ -46,11 +54,14 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
 /// Receiver, sender, and whether to all.
 type Pair = (Life, Life, bool);
 
-fn sequences(h: &History, wanted: &BTreeSet<MessageId>) -> BTreeMap<Pair, Vec<MessageId>> {
+fn sequences(
+    h: &History,
+    wanted: impl Fn(Life, MessageId) -> bool,
+) -> BTreeMap<Pair, Vec<MessageId>> {
     let mut found: BTreeMap<Pair, Vec<MessageId>> = BTreeMap::new();
     for f in &h.facts {
         if let (Some(to), What::Delivered { message, multicast, .. }) = (f.life, &f.what)
-            && wanted.contains(message)
+            && wanted(to, *message)
         {
             let pair = (to, h.message(*message).sender, *multicast);
             found.entry(pair).or_default().push(*message);

@@ -1,21 +1,25 @@
 //! D4: in uniform order, what a member delivers every other member of its view has. So each of them delivers
 //! it too, unless it ends in that view: also if the first one dies, and whichever side of a split they are on.
 
-use super::Violation;
+use super::transfers::{Transfers, Views, in_stack_order};
+use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::ViewId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks D4, for messages that are delivered in the view in which they were sent.
+/// Checks D4.
 #[must_use]
 pub fn check(h: &History) -> Option<Violation> {
+    let h = &in_stack_order(h, Views::Seen);
+    let transfers = Transfers::of(h);
     let mut views: BTreeMap<Life, ViewId> = BTreeMap::new();
     let mut warned: BTreeSet<Life> = BTreeSet::new();
     let mut outlived: BTreeMap<ViewId, Vec<Life>> = BTreeMap::new();
     let mut sent_in: BTreeMap<MessageId, ViewId> = BTreeMap::new();
     let mut delivered: BTreeSet<(MessageId, Life)> = BTreeSet::new();
-    let mut promised: BTreeMap<MessageId, Life> = BTreeMap::new();
+    // Who first delivered a message in a view, with and without a warning.
+    let mut promised: BTreeMap<(MessageId, ViewId, bool), Life> = BTreeMap::new();
     for (life, what) in h.facts.iter().filter_map(|f| Some((f.life?, &f.what))) {
         match what {
             What::View(view) => {
@@ -28,17 +32,24 @@ pub fn check(h: &History) -> Option<Violation> {
             What::Sent(m) => sent_in.extend(views.get(&life).map(|view| (*m, *view))),
             What::Delivered { message, multicast: true, .. } if h.message(*message).ordered => {
                 delivered.insert((*message, life));
-                if !warned.contains(&life) && sent_in.get(message) == views.get(&life) {
-                    promised.entry(*message).or_insert(life);
+                if let Some(view) = views.get(&life) {
+                    promised.entry((*message, *view, warned.contains(&life))).or_insert(life);
                 }
             }
             _ => {}
         }
     }
-    promised.into_iter().find_map(|(m, by)| {
-        let wants = |l: Life| h.message(m).loopback || h.message(m).sender != l;
-        let went_on = outlived.get(sent_in.get(&m)?)?;
-        let lacks = went_on.iter().find(|l| wants(**l) && !delivered.contains(&(m, **l)))?;
+    promised.into_iter().find_map(|((m, view, warned), by)| {
+        let wants = |l: &&Life| h.message(m).loopback || h.message(m).sender != **l;
+        let was_there = |l: &Life| {
+            sent_in.get(&m).and_then(|v| outlived.get(v)).is_some_and(|all| all.contains(l))
+        };
+        let lacks = outlived.get(&view)?.iter().filter(wants).find(|l| {
+            let has = delivered.contains(&(m, **l)) || transfers.covers(**l, m, usize::MAX);
+            let limit = warned.then_some(Limit::NonUniformDelivery);
+            let limit = limit.or((!was_there(l)).then_some(Limit::SentBeforeJoin));
+            tally::violates("D4", has, limit.or(transfers.limit(**l, m, usize::MAX)))
+        })?;
         let text = format!(
             "{} delivered #{} as uniform, and {} never did",
             h.name(by),

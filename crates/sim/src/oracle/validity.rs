@@ -1,41 +1,17 @@
-//! C5 to C8: what a member has accepted arrives at every member that stays with it: at rest at the
-//! latest, and where nothing disturbs it within the time of ten rounds of retransmission.
+//! C5 to C8: an accepted message arrives at every member that stays with its sender, by delivery or in
+//! a transferred state. It arrives within ten rounds of retransmission after the last fault, wait for
+//! credit or state transfer that could delay it, and in any case before the run is at rest.
 
 use super::bounds::Bounds;
-use super::convergence::alive_at;
 use super::delivery::{Course, violation};
 use super::faults::{Faults, is_within, position_after};
 use super::timeliness::TAIL_REPAIR;
-use super::{Conditions, Violation};
+use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, SentMessage, What};
+use crate::history::{History, MessageId, Phase, What};
 use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
-
-/// Checks C5 to C8.
-pub(super) fn check(
-    h: &History,
-    lives: &[Course],
-    accepted: &BTreeMap<MessageId, usize>,
-    c: &Conditions,
-) -> Vec<Violation> {
-    let mut delivered: BTreeMap<(Life, MessageId), usize> = BTreeMap::new();
-    for course in lives {
-        for d in &course.deliveries {
-            delivered.entry((course.life, d.message)).or_insert(d.at);
-        }
-    }
-    let promises = Promises { h, lives, accepted, delivered, in_total_order: c.ordered };
-    let mut found = Vec::new();
-    if let Some(rest) = h.phase(Phase::AtRest) {
-        found.extend(promises.kept_until(rest));
-        found.extend(promises.kept_by_leavers(rest));
-    }
-    if let Some(bounds) = &c.bounds {
-        found.extend(promises.kept_in_time(&Faults::of(h), bounds));
-    }
-    found
-}
 
 /// A line of this member waited for credit.
 pub(super) struct Wait {
@@ -69,52 +45,135 @@ pub(super) fn waits(h: &History) -> Vec<Wait> {
     waits
 }
 
-struct Promises<'a> {
+/// Who is owed which message.
+pub(super) struct Promises<'a> {
     h: &'a History,
     lives: &'a [Course],
-    accepted: &'a BTreeMap<MessageId, usize>,
-    /// Where each was delivered first.
+    pub(super) accepted: &'a BTreeMap<MessageId, usize>,
+    pub(super) transfers: Transfers,
+    /// Where each message was first delivered to each member.
     delivered: BTreeMap<(Life, MessageId), usize>,
+    /// Where each member began to leave or crashed.
+    departures: Vec<Option<usize>>,
+    /// Where a member raised `TailUnknown` or `NotSynchronous`.
+    disagreements: Vec<(Life, usize)>,
+    /// The first and last ordered message of each sender and destination.
+    streams: BTreeMap<(Life, Option<&'a [Uuid]>), (MessageId, MessageId)>,
     /// Multicasts go through the sequencer.
     in_total_order: bool,
 }
 
-impl Promises<'_> {
+impl<'a> Promises<'a> {
+    pub(super) fn new(
+        h: &'a History,
+        lives: &'a [Course],
+        accepted: &'a BTreeMap<MessageId, usize>,
+        c: &Conditions,
+    ) -> Self {
+        let mut delivered = BTreeMap::new();
+        for course in lives {
+            for d in &course.deliveries {
+                delivered.entry((course.life, d.message)).or_insert(d.at);
+            }
+        }
+        let mut streams = BTreeMap::new();
+        for m in accepted.keys().filter(|m| h.message(**m).ordered) {
+            let sent = h.message(*m);
+            streams.entry((sent.sender, sent.to.as_deref())).or_insert((*m, *m)).1 = *m;
+        }
+        let disagreements = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
+            What::Trace(Trace::TailUnknown { .. } | Trace::NotSynchronous { .. }) => {
+                Some((f.life?, i))
+            }
+            _ => None,
+        });
+        Self {
+            h,
+            lives,
+            accepted,
+            transfers: Transfers::of(h),
+            delivered,
+            departures: h.all_lives().map(|l| h.departure_of(l)).collect(),
+            disagreements: disagreements.collect(),
+            streams,
+            in_total_order: c.ordered,
+        }
+    }
+
+    /// Checks C5 to C8, and the part of A14 that concerns messages.
+    pub(super) fn check(&self, c: &Conditions) -> Vec<Violation> {
+        let mut found = Vec::new();
+        if let Some(rest) = self.h.phase(Phase::AtRest) {
+            found.extend(self.kept_until(rest));
+            found.extend(self.kept_by_leavers(rest));
+        }
+        if let Some(bounds) = &c.bounds {
+            found.extend(self.kept_in_time(&Faults::of(self.h), bounds));
+        }
+        found
+    }
+
     fn kept_until(&self, rest: usize) -> Vec<Violation> {
-        let alive = alive_at(self.h, rest);
-        let due = self.accepted.iter().filter(|(_, at)| **at < rest);
-        due.flat_map(|(m, at)| self.broken(*m, *at, rest, &alive, "never delivered")).collect()
+        let crashed = |l: Life| {
+            let departure = self.departures[l.0].filter(|at| *at < rest);
+            departure.map(|at| matches!(self.h.facts[at].what, What::Died { .. }))
+        };
+        let mut found = Vec::new();
+        for (m, at) in self.accepted.iter().filter(|(_, at)| **at < rest) {
+            let crash = match crashed(self.h.message(*m).sender) {
+                Some(true) => Some(Limit::CrashedSender),
+                // It left: see `kept_by_leavers`.
+                Some(false) => continue,
+                None => None,
+            };
+            let name = self.name(*m, *at);
+            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
+                let limit = crash.or_else(|| self.limit(*m, to, *at, rest));
+                if tally::violates(name, self.has(to, *m, rest), limit) {
+                    found.push(violation(self.h, name, to, *m, "never delivered"));
+                }
+            }
+        }
+        found
     }
 
     /// What a member had accepted when it closed arrives too, unless it says otherwise.
     fn kept_by_leavers(&self, rest: usize) -> Vec<Violation> {
         let h = self.h;
-        let closed = |life: Life| {
-            let silent = !h.facts_of(life).any(|(_, f)| matches!(f.what, What::Undelivered(_)));
-            let (end, _) =
-                h.facts_of(life).find(|(_, f)| matches!(f.what, What::Left { confirmed: true }))?;
-            Some((life, (h.departure_of(life).filter(|at| silent && *at < rest)?, end)))
+        let close = |life: Life| {
+            let asked = self.departures[life.0].filter(|at| *at < rest)?;
+            let end = h.end_of(life)?;
+            let reported = h.facts_of(life).any(|(_, f)| matches!(f.what, What::Undelivered(_)));
+            let limit = match h.facts[end].what {
+                What::Left { confirmed } => {
+                    (reported || !confirmed).then_some(Limit::IncompleteClose)
+                }
+                _ if end == asked => return None,
+                _ => Some(Limit::CrashedSender),
+            };
+            Some((life, (asked, end, limit)))
         };
-        let closed: BTreeMap<Life, (usize, usize)> = h.all_lives().filter_map(closed).collect();
-        let (alive, mut found) = (alive_at(h, rest), Vec::new());
+        let closes: BTreeMap<Life, _> = h.all_lives().filter_map(close).collect();
+        let mut found = Vec::new();
         for (m, at) in self.accepted {
             let sent = h.message(*m);
-            let Some((asked, end)) = closed.get(&sent.sender) else { continue };
-            if !sent.reliable || sent.sync.is_some() || at > asked {
+            let Some((asked, end, limit)) = closes.get(&sent.sender) else { continue };
+            // The outcome of a synchronous send has said who lacks it.
+            if sent.sync.is_some() || at > asked {
                 continue;
             }
             let sender = &self.lives[sent.sender.0];
-            for to in alive.iter().map(|l| &self.lives[l.0]) {
+            for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
+                let to = &self.lives[to.0];
                 // In total order the sequencer sends it on, until the receiver hears of the leave.
                 let gone = to.views_between(*at, rest).iter().find(|(_, v)| !v.contains(sender.id));
                 let until = gone.map_or(rest, |(i, _)| *i.max(end));
                 let reaches = |s: &Life| self.lives[s.0].one_epoch(to.id, *at, until);
-                if !self.delivered.contains_key(&(to.life, *m))
-                    && (sent.to.is_none() || sent.names(to.id))
-                    && stay_together(sender, to, *at, *asked)
-                    && self.senders(*m, *at, *end).iter().all(reaches)
-                    && !(self.in_total_order && is_lost_with_sequencer(h, *m, to.life, *at, rest))
-                {
+                let together = stay_together(sender, to, *at, *asked)
+                    && self.senders(*m, *at, *end).iter().all(reaches);
+                let limit = limit.or((!together).then_some(Limit::SeparatedMembers));
+                let limit = limit.or_else(|| self.lost_on_the_way(*m, to.life, *at, rest));
+                if tally::violates("A14", self.has(to.life, *m, rest), limit) {
                     found.push(violation(h, "A14", to.life, *m, "lost by a leave, without a word"));
                 }
             }
@@ -122,32 +181,42 @@ impl Promises<'_> {
         found
     }
 
-    /// Flow control delays a message before it is admitted, so the time begins with that; but of a
-    /// large one a part may still wait then.
+    /// The time begins when flow control admits the message. It begins again after each fault, each
+    /// wait for credit (a fragment may still be queued) and each state transfer of the receiver.
     fn kept_in_time(&self, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
         // What was frozen or cut off a moment ago has a backlog.
         const AFTERMATH: Duration = Duration::from_secs(1);
         let h = self.h;
         let waits = waits(h);
+        let time = |position: usize| h.facts.get(position).map_or(Time(u64::MAX), |f| f.at);
         let mut found = Vec::new();
         for (m, accepted) in self.accepted {
-            let at = h.facts[*accepted].at;
-            let allowed = bounds.delivery(h.message(*m).to.is_none());
-            let deadline = at + allowed;
-            // A sequencer that failed before still has to be replaced.
+            let (at, sent) = (h.facts[*accepted].at, h.message(*m));
+            let allowed = bounds.delivery(sent.to.is_none());
+            // A sequencer that failed still has to be replaced.
             let aftermath = match self.goes_through_sequencer(*m) {
                 true => AFTERMATH + bounds.view_change() + TAIL_REPAIR,
                 false => AFTERMATH,
             };
-            let since = Time(at.0.saturating_sub(aftermath.as_nanos() as u64));
-            let end = position_after(h, deadline);
-            let senders = self.senders(*m, *accepted, end);
-            let held = waits.iter().any(|w| senders.iter().any(|s| w.overlaps(*s, at, deadline)));
-            if held || !faults.none_in(since, deadline) || !is_within(h, deadline) {
-                continue;
+            let senders = self.senders(*m, *accepted, h.facts.len());
+            let waits = waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
+            let faults = faults.spans().iter().map(|s| (s.from, s.to + aftermath));
+            let delays: Vec<(Time, Time)> = waits.chain(faults).filter(|d| d.1 >= at).collect();
+            for to in self.addressees(*m, *accepted) {
+                let fetches = self.transfers.fetches_of(to).map(|f| (time(f.start), time(f.end)));
+                let deadline = restarted(at, allowed, delays.iter().copied().chain(fetches));
+                let end = position_after(h, deadline);
+                let present = self.is_present(sent.sender, end) && self.is_present(to, end);
+                if !present || !is_within(h, deadline) {
+                    continue;
+                }
+                let limit = self.limit(*m, to, *accepted, end);
+                if tally::violates("C5/time", self.has(to, *m, end), limit) {
+                    let text =
+                        format!("sent at {at}, not delivered within {allowed:?}, by {deadline}");
+                    found.push(violation(h, self.name(*m, *accepted), to, *m, &text));
+                }
             }
-            let text = format!("not delivered within {allowed:?}");
-            found.extend(self.broken(*m, *accepted, end, &alive_at(h, end), &text));
         }
         found
     }
@@ -170,83 +239,78 @@ impl Promises<'_> {
         senders
     }
 
-    /// Receivers that had a right to the message and have not got it by `end`.
-    fn broken(
+    /// The members that a reliable message was for: those in the sender's view when it was accepted.
+    fn addressees(&self, m: MessageId, accepted: usize) -> impl Iterator<Item = Life> {
+        let sent = self.h.message(m);
+        let sender = &self.lives[sent.sender.0];
+        let view = sender.view_at(accepted).filter(|_| sent.reliable);
+        let members = view.into_iter().flat_map(|v| v.members.iter().copied());
+        let wanted = members.filter(move |id| match sent.to {
+            Some(_) => sent.names(*id),
+            None => *id != sender.id || sent.loopback,
+        });
+        wanted.filter_map(|id| self.h.life_of(id))
+    }
+
+    fn is_present(&self, life: Life, position: usize) -> bool {
+        self.departures[life.0].is_none_or(|at| at > position)
+    }
+
+    /// Whether `to` had `m` before position `end`.
+    fn has(&self, to: Life, m: MessageId, end: usize) -> bool {
+        self.delivered.get(&(to, m)).is_some_and(|at| *at < end)
+            || self.transfers.covers(to, m, end)
+    }
+
+    /// The limit under which `to` may lack `m` at position `end`.
+    pub(super) fn limit(
         &self,
         m: MessageId,
+        to: Life,
         accepted: usize,
         end: usize,
-        alive: &[Life],
-        text: &str,
-    ) -> Vec<Violation> {
-        let (h, sent) = (self.h, self.h.message(m));
-        if !sent.reliable || !alive.contains(&sent.sender) {
-            return Vec::new();
+    ) -> Option<Limit> {
+        let sender = &self.lives[self.h.message(m).sender.0];
+        match stay_together(sender, &self.lives[to.0], accepted, end) {
+            true => self.lost_on_the_way(m, to, accepted, end),
+            false => Some(Limit::SeparatedMembers),
         }
-        let mut found = Vec::new();
-        for to in receivers(h, sent, alive) {
-            let (s, p) = (&self.lives[sent.sender.0], &self.lives[to.0]);
-            let arrived = self.delivered.get(&(to, m)).is_some_and(|at| *at < end);
-            let excused = || {
-                self.goes_through_sequencer(m) && is_lost_with_sequencer(h, m, to, accepted, end)
-            };
-            if !arrived && stay_together(s, p, accepted, end) && !excused() {
-                found.push(violation(h, self.name(m, accepted, end), to, m, text));
-            }
-        }
-        found
     }
 
-    /// Which promise it was: C8 to out-of-band messages; C7 to the first to this destination, sent
+    /// The limit under which `m` may be lost although `to` stayed with its sender.
+    ///
+    /// In total order the stream is the sequencer's. Its end may be lost to `to` alone if `to` or the
+    /// sender reported a view change without agreement.
+    fn lost_on_the_way(&self, m: MessageId, to: Life, from: usize, end: usize) -> Option<Limit> {
+        let concerned = [to, self.h.message(m).sender];
+        let reported =
+            |(by, at): &(Life, usize)| concerned.contains(by) && (from..end).contains(at);
+        let lost = self.goes_through_sequencer(m) && self.disagreements.iter().any(reported);
+        lost.then_some(Limit::LostSequencerTail).or_else(|| self.transfers.limit(to, m, end))
+    }
+
+    /// Which promise it is: C8 to out-of-band messages; C7 to the first to this destination, sent
     /// in the sender's first view; C6 to the last one, which none follows that shows the gap; C5.
-    fn name(&self, m: MessageId, accepted: usize, end: usize) -> &'static str {
+    fn name(&self, m: MessageId, accepted: usize) -> &'static str {
         let sent = self.h.message(m);
-        let alike = |other: &MessageId| {
-            let o = self.h.message(*other);
-            o.ordered && o.sender == sent.sender && o.to == sent.to
-        };
-        let mut followed = false;
-        let mut preceded = false;
-        for (other, at) in self.accepted.iter().filter(|(other, _)| alike(other)) {
-            preceded |= *other < m;
-            followed |= *other > m && *at < end;
-        }
-        let sender = &self.lives[sent.sender.0];
-        let in_first_view = sender.views_before(accepted) == 1;
-        match sent.ordered {
-            false => "C8",
-            true if !preceded && in_first_view => "C7",
-            true if !followed => "C6",
-            true => "C5",
+        let in_first_view = self.lives[sent.sender.0].views_before(accepted) == 1;
+        match self.streams.get(&(sent.sender, sent.to.as_deref())).filter(|_| sent.ordered) {
+            None => "C8",
+            Some((first, _)) if *first == m && in_first_view => "C7",
+            Some((_, last)) if *last == m => "C6",
+            Some(_) => "C5",
         }
     }
 }
 
-/// In total order the stream is the sequencer's: its end may be lost to `to` alone, of all senders, where
-/// `to` or the sender says that it does not know the last messages of who is gone, or that it went into
-/// a view without agreement.
-pub(super) fn is_lost_with_sequencer(
-    h: &History,
-    m: MessageId,
-    to: Life,
-    from: usize,
-    end: usize,
-) -> bool {
-    let sent = h.message(m);
-    sent.to.is_none()
-        && sent.ordered
-        && h.facts[from..end].iter().any(|f| {
-            matches!(f.what, What::Trace(Trace::TailUnknown { .. } | Trace::NotSynchronous { .. }))
-                && (f.life == Some(to) || f.life == Some(sent.sender))
-        })
-}
-
-fn receivers(h: &History, sent: &SentMessage, alive: &[Life]) -> Vec<Life> {
-    let wanted = |l: &&Life| match sent.to {
-        Some(_) => sent.names(h.id(**l)),
-        None => **l != sent.sender || sent.loopback,
-    };
-    alive.iter().filter(wanted).copied().collect()
+/// The end of a time limit that begins at `from`, and again at the end of each delay that it meets.
+fn restarted(from: Time, allowed: Duration, delays: impl Iterator<Item = (Time, Time)>) -> Time {
+    let mut delays: Vec<(Time, Time)> = delays.collect();
+    delays.sort_unstable();
+    delays.into_iter().fold(from + allowed, |deadline, (begins, ends)| match begins <= deadline {
+        true => deadline.max(ends + allowed),
+        false => deadline,
+    })
 }
 
 /// Whether `s` and `p` are in common views from `from` to `to`, no merge between them. When `p` is

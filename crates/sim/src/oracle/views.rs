@@ -1,6 +1,6 @@
 //! A: views. What every member may rely on about the views that it and others install.
 
-use super::{Violation, is_after};
+use super::{Violation, is_after, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use crate::transcript;
@@ -15,6 +15,8 @@ pub fn check(h: &History) -> Vec<Violation> {
     let mut by_id: BTreeMap<ViewId, (Life, Arc<View>)> = BTreeMap::new();
     for life in h.all_lives() {
         let views = h.views_of(life);
+        ["A1", "A3", "A5", "A6"].into_iter().for_each(|i| tally::checked(i, views.len()));
+        ["A2", "A4"].into_iter().for_each(|i| tally::checked(i, views.len().saturating_sub(1)));
         for (_, v) in &views {
             found.extend(members_are_sane(h, life, v));
             let (first, known) = by_id.entry(v.id).or_insert_with(|| (life, v.clone()));
@@ -98,6 +100,7 @@ fn merges_are_sound(
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, v) in views.iter().filter(|(_, v)| v.is_merge()) {
+        tally::checked("A8", 1);
         let mut wrong = |why: &str| {
             let text = format!("{} installed {}: {why}", h.name(life), transcript::view(v, h));
             found.push(Violation::new("A8", text));
@@ -141,6 +144,7 @@ fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Opt
             |(i, v): &(usize, Arc<View>)| *i > end && !v.contains(gone) && !was_installed(v.id);
         let excluded = views[first..].iter().position(after).map(|i| first + i);
         let Some(excluded) = excluded else { continue };
+        tally::checked("A9", 1);
         if let Some((_, v)) = views[excluded..].iter().find(|(_, v)| v.contains(gone)) {
             let (p, q) = (h.name(other), h.name(life));
             let text = format!("{p} was gone, yet {q} installed {}", transcript::view(v, h));
@@ -153,6 +157,8 @@ fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Opt
 /// A11: once converged and without faults, nobody installs another view.
 fn stays_stable(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option<Violation> {
     let end = h.phase(Phase::End).unwrap_or(h.facts.len());
+    let takes_part = |at: usize| h.departure_of(life).is_none_or(|i| i > at);
+    tally::checked("A11", usize::from(h.phase(Phase::Converged).is_some_and(takes_part)));
     let (_, v) = views.iter().find(|(i, _)| *i < end && is_after(h, Phase::Converged, *i))?;
     let text = format!("{} installed {} without a reason", h.name(life), transcript::view(v, h));
     Some(Violation::new("A11", text))

@@ -1,12 +1,11 @@
 //! F in stacks with windows (NAKACK4, UNICAST4): what waits for acknowledgements and what waits for
 //! the application both stay below the size of a window.
 
-use super::{Conditions, Violation, Windows};
+use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
 use rgroups_core::Uuid;
 use rgroups_core::event::{WindowGauge, WindowKind};
-use std::collections::BTreeSet;
 
 /// Messages of the membership, which never wait for room, in one window.
 const CONTROL_MESSAGES: u64 = 64;
@@ -17,25 +16,13 @@ const CONTROL_BYTES: u64 = 20_000;
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut ever_excluded: BTreeSet<(Uuid, Life)> = BTreeSet::new();
     for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        match &f.what {
-            What::Windows(list) => {
-                found.extend(list.iter().filter_map(|g| too_full(h, c, w, life, g)));
-            }
-            What::Unread(bytes) => {
-                let owed = bytes.iter().filter(|(from, _)| !ever_excluded.contains(&(*from, life)));
-                found.extend(owed.filter_map(|(from, n)| too_much(h, c, w, life, *from, *n)));
-            }
-            // A sender that excluded the receiver waits for it no longer; as long as the receiver
-            // does not know, it takes what reaches it.
-            What::View(v) => {
-                let lives = h.all_lives().filter(|l| !v.contains(h.id(*l)));
-                ever_excluded.extend(lives.map(|l| (h.id(life), l)));
-            }
-            _ => {}
+        if let (Some(life), What::Windows(list)) = (f.life, &f.what) {
+            found.extend(list.iter().filter_map(|g| too_full(h, c, w, life, g)));
         }
+    }
+    for (_, life, from, bytes, exempt) in exclusions::unread(h) {
+        found.extend(too_much(h, c, w, life, from, bytes, exempt));
     }
     found
 }
@@ -58,7 +45,8 @@ fn too_full(
     let too_many = sends && g.messages > w.messages + CONTROL_MESSAGES;
     // Receivers of unicasts have a limit of their own, far above.
     let bounded = g.kind != WindowKind::UnicastReceive;
-    (too_many || (bounded && g.bytes > bytes)).then(|| {
+    let fits = !too_many && (!bounded || g.bytes <= bytes);
+    tally::violates("F1", fits, None).then(|| {
         let (who, peer, kind) = (h.name(life), h.name_of(g.peer), g.kind);
         let text = format!(
             "{who} holds {} messages and {} bytes ({kind:?} of {peer}), limits {} and {bytes}",
@@ -77,9 +65,10 @@ fn too_much(
     life: Life,
     from: Uuid,
     bytes: u64,
+    exempt: Option<Limit>,
 ) -> Option<Violation> {
     let limit = 2 * (2 * w.bytes + 2 * c.largest_message);
-    (bytes > limit).then(|| {
+    tally::violates("F2", bytes <= limit, exempt).then(|| {
         let (who, from) = (h.name(life), h.name_of(from));
         Violation::new("F2", format!("{who}: {bytes} unread bytes of {from}, limit {limit}"))
     })

@@ -2,7 +2,7 @@
 //! repetitions, no request for what cannot be had, no packet that is too large.
 
 use super::faults::{Faults, by};
-use super::{Conditions, Violation};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
 use rgroups_core::app::SendResult;
@@ -52,7 +52,7 @@ fn refusals(h: &History) -> Vec<Violation> {
         let before = last.insert((life, to), seqno).unwrap_or(0);
         // A connection that begins anew counts from 1.
         let anew = to.is_some() && seqno == 1;
-        if seqno != before + 1 && !anew {
+        if tally::violates("C12", seqno == before + 1 || anew, None) {
             let text = format!("sends {seqno} after {before} to {}", destination(h, to));
             found.push(by(h, "C12", life, &text));
         }
@@ -69,6 +69,7 @@ fn quiet_wire(h: &History) -> Vec<Violation> {
     let (Some(start), Some(end)) = (h.phase(Phase::Quiet), h.phase(Phase::End)) else {
         return Vec::new();
     };
+    tally::checked("C13", 1);
     let noisy = h.facts[start..end].iter().filter_map(|f| match (&f.what, f.life) {
         (What::Trace(t), Some(life)) => {
             let noise = match t {
@@ -105,6 +106,9 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut due, mut again) = (0, 0);
+    let counted = |exempt: bool| {
+        u64::from(tally::violates("C14", false, exempt.then_some(Limit::RedundantRetransmissions)))
+    };
     for (i, f) in h.facts[..until].iter().enumerate() {
         let Some(life) = f.life else { continue };
         let has_joined = |m: &Uuid| joined.get(m).is_some_and(|at| f.at.since(*at) > BEGINNING);
@@ -120,6 +124,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             What::Trace(Trace::Unicast { to, seqno }) if i < from => {
                 before.insert((h.id(life), Some(*to)), *seqno);
             }
+            What::Trace(Trace::Retransmitted { .. }) if i < from => again += counted(true),
             What::Trace(_) if i < from => {}
             What::Trace(Trace::Multicast { .. }) => {
                 due += current.get(&life).map_or(0, |v| v.members.len() - 1);
@@ -127,15 +132,16 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             What::Trace(Trace::Unicast { .. }) => due += 1,
             What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
-                again += u64::from(!begins && !is_older(&before, *of, Some(*to), *seqno));
+                again += counted(begins || is_older(&before, *of, Some(*to), *seqno));
             }
             What::Trace(Trace::Retransmitted { to: None, of, seqno }) => {
                 let begins = !joined.keys().all(has_joined);
-                again += u64::from(!begins && !is_older(&before, *of, None, *seqno));
+                again += counted(begins || is_older(&before, *of, None, *seqno));
             }
             _ => {}
         }
     }
+    tally::checked("C14", due);
     // A share of few messages is less than one, but a copy is a whole one.
     let limit = ((3.0 * loss + 0.001) * due as f64).max(1.0);
     (again as f64 > limit).then(|| {
@@ -180,7 +186,7 @@ fn requests(h: &History) -> Vec<Violation> {
                     WindowKind::UnicastSend | WindowKind::UnicastReceive => Some(h.id(life)),
                 };
                 let sent = highest.get(&(*of, to)).copied().unwrap_or_default();
-                if first <= delivered || *last > sent {
+                if tally::violates("C15", first > delivered && *last <= sent, None) {
                     let text = format!(
                         "asks at {} for {first}-{last} of {}, has {delivered}, sent were {sent}",
                         f.at,
@@ -198,11 +204,10 @@ fn requests(h: &History) -> Vec<Violation> {
 /// C15: where nobody fails, nobody is asked for what it does not have. A network that loses, doubles
 /// and holds back packets may deliver a request after the purge of what it asks for.
 fn in_vain(h: &History, c: &Conditions) -> Vec<Violation> {
-    if !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication {
-        return Vec::new();
-    }
+    let faulty = !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication;
+    let limit = faulty.then_some(Limit::RedundantRetransmissions);
     let asked = h.facts.iter().filter_map(|f| match f.what {
-        What::Unserved(n) if n > 0 => Some((f.life?, n)),
+        What::Unserved(n) if tally::violates("C15", n == 0, limit) => Some((f.life?, n)),
         _ => None,
     });
     asked.map(|(l, n)| by(h, "C15", l, &format!("was asked for {n} numbers in vain"))).collect()
@@ -210,6 +215,7 @@ fn in_vain(h: &History, c: &Conditions) -> Vec<Violation> {
 
 /// C16.
 fn packets(h: &History) -> Vec<Violation> {
+    tally::checked("C16", h.lives.len());
     let large = h.facts.iter().filter_map(|f| match f.what {
         What::OversizedPacket(n) => Some((f.life?, n, f.at)),
         _ => None,

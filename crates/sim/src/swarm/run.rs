@@ -69,11 +69,13 @@ fn run_and_compare(seed: u64, task: &Task, keep_lines: bool) -> (Outcome, Vec<St
     let (mut outcome, lines) = run_configuration(&c, keep_lines);
     if seed.is_multiple_of(AGAIN) && outcome.violations.is_empty() {
         let again = run_configuration(&c, false).0.transcript_hash;
-        outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
-        // A state is cut where it is asked for, which is another moment in another packing.
-        if task.profile == Profile::Lan && !task.states && !task.maps {
-            outcome.violations.extend(packing_changes_nothing(&c));
-        }
+        let ((), tally) = tally::collect(|| {
+            outcome.violations.extend(twins::same_run(seed, outcome.transcript_hash, again));
+            if task.profile == Profile::Lan {
+                outcome.violations.extend(packing_changes_nothing(&c));
+            }
+        });
+        outcome.tally.add(&tally);
     }
     (outcome, lines)
 }
@@ -99,8 +101,7 @@ pub fn run_configuration(c: &Configuration, keep_lines: bool) -> (Outcome, Vec<S
     let cluster = execute(c, keep_lines);
     let (violations, tally) = tally::collect(|| {
         let mut violations = oracle::check_all(cluster.history(), &conditions(c));
-        // What a member is given in a state it does not deliver.
-        if c.tuning.uniform && !conditions(c).states {
+        if c.tuning.uniform {
             violations.extend(oracle::uniform::check(cluster.history()));
         }
         violations
@@ -133,11 +134,7 @@ fn conditions(c: &Configuration) -> Conditions {
         calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
-        // What is forwarded, what is called and what is given is charged too, and no ledger knows how much that is.
-        flow_control: c.tuning.windows.is_none()
-            && !c.task.is_ordered()
-            && !c.task.calls
-            && !c.task.states,
+        flow_control: c.tuning.windows.is_none(),
         ordered: c.task.is_ordered(),
         states: c.task.states || c.task.maps,
         windows: c.tuning.windows.clone(),

@@ -4,9 +4,10 @@
 mod rows;
 
 use super::faults::{Faults, by, is_within};
+use super::transfers::Transfers;
 use super::validity::waits;
-use super::{Conditions, Violation};
-use crate::cluster::{Errand, number};
+use super::{Conditions, Limit, Violation, primary, tally};
+use crate::cluster::{Errand, has_taken_effect, number};
 use crate::connections::Life;
 use crate::history::{Given, History, MadeCall, Phase, What};
 use rgroups_core::rpc::{Row, Status, Wait};
@@ -38,20 +39,20 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         return Vec::new();
     }
     let (courses, work) = read(h);
-    let faults = Faults::of(h);
+    let (faults, transfers) = (Faults::of(h), Transfers::of(h));
     let mut found = Vec::new();
     for course in &courses {
         found.extend(in_time(h, course, &faults));
         found.extend(not_after_leaving(h, course));
         match course.ended {
             Some((to, SendResult::Called(outcome))) => {
-                let ended = Ended { course, rows: &outcome.rows, to };
+                let ended = Ended { course, rows: &outcome.rows, to, transfers: &transfers };
                 found.extend(ended.violations(h, &work));
             }
             Some((_, result)) => found.extend(refused(h, course, result)),
             None => {}
         }
-        found.extend(answered_at_rest(h, course));
+        found.extend(answered_at_rest(h, c, course));
     }
     found.extend(at_most_once(h, &courses, &work));
     found.extend(answers_arrive(h, c, &courses, &work, &faults));
@@ -96,9 +97,9 @@ fn in_time(h: &History, c: &Course<'_>, faults: &Faults) -> Option<Violation> {
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
-    let limit = faults.limit(h, c.made.caller, began, c.made.within);
+    let late = faults.is_late(h, "J1", c.made.caller, began..ended, c.made.within);
     let text = || format!("begun at {began}, not over at {ended}, for {:?}", c.made.within);
-    (ended > limit).then(|| violation(h, c, "J1", &text()))
+    late.then(|| violation(h, c, "J1", &text()))
 }
 
 /// J1: whoever left has no calls.
@@ -143,7 +144,7 @@ fn at_most_once(h: &History, courses: &[Course<'_>], work: &Work) -> Vec<Violati
         };
         for ((_, m), times) in work.carried_out.iter().filter(|((op, _), _)| *op == course.op) {
             let who = h.name_of(*m);
-            if times.len() > 1 {
+            if tally::violates("J5", times.len() == 1, None) {
                 let text = format!("{who} carried it out {} times", times.len());
                 found.push(violation(h, course, "J5", &text));
             }
@@ -197,18 +198,23 @@ fn answers_arrive(
         let deadline = at + bounds.delivery(false);
         let since = Time(at.0.saturating_sub(AFTERMATH.as_nanos() as u64));
         let Some((to, SendResult::Called(outcome))) = course.ended else { continue };
-        let over = h.facts[to].at <= deadline || course.made.wait == Wait::None;
         let caller = course.made.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
-        let calm = faults.none_in(since, deadline) && is_within(h, deadline);
-        if over || held || !calm || !settled(h, caller, callee, since, deadline) {
-            continue;
-        }
+        let over = h.facts[to].at <= deadline || course.made.wait == Wait::None;
+        let limit =
+            (!settled(h, caller, callee, since, deadline)).then_some(Limit::SeparatedMembers);
+        let limit = limit.or(held.then_some(Limit::Backpressure));
+        let limit =
+            limit.or((!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults));
         let arrived = |r: &Row| {
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
-        if !outcome.rows.iter().any(|r| r.member == *m && arrived(r)) {
+        let heard = outcome.rows.iter().any(|r| r.member == *m && arrived(r));
+        if !heard && (over || !is_within(h, deadline)) {
+            continue;
+        }
+        if tally::violates("J5/time", heard, limit) {
             let text = format!("{} answered at {at} and is not heard", h.name_of(*m));
             found.push(violation(h, course, "J5", &text));
         }
@@ -228,7 +234,7 @@ fn settled(h: &History, a: Life, b: Life, from: Time, to: Time) -> bool {
 }
 
 /// J5 and, with calls within calls, J6: what is called when all faults are over is answered by all.
-fn answered_at_rest(h: &History, c: &Course<'_>) -> Option<Violation> {
+fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::FinalRound)?;
     let invariant = match c.made.errand {
         Errand::Answer => "J5",
@@ -239,12 +245,13 @@ fn answered_at_rest(h: &History, c: &Course<'_>) -> Option<Violation> {
         return None;
     }
     let all = match c.ended {
-        Some((_, SendResult::Called(o))) => {
-            o.rows.iter().all(|r| matches!(r.status, Status::Answered(_)))
-        }
+        Some((_, SendResult::Called(o))) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
         _ => false,
     };
-    (!all).then(|| violation(h, c, invariant, "was not answered by all, and nothing disturbs it"))
+    let refused = matches!(c.ended, Some((_, SendResult::Refused(SendRefusal::NotPrimary))));
+    let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
+    tally::violates(invariant, all, limit)
+        .then(|| violation(h, c, invariant, "was not answered by all, and nothing disturbs it"))
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! J2 to J4: what a call says of its targets is true, and they are why it ended.
 
-use super::super::faults::imprecision;
-use super::{Course, Violation, Work, first_views, violation};
-use crate::cluster::value;
-use crate::history::{Given, History};
+use super::super::faults::{imprecision, position_after};
+use super::super::transfers::Transfers;
+use super::{Course, Limit, Violation, Work, first_views, tally, violation};
+use crate::cluster::{StateEnded, value};
+use crate::history::{Given, History, What};
 use rgroups_core::rpc::{Failure, Row, Status, Unreachable, Wait};
 use rgroups_core::{Time, Uuid, View};
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ pub(super) struct Ended<'a> {
     pub(super) course: &'a Course<'a>,
     pub(super) rows: &'a [Row],
     pub(super) to: usize,
+    pub(super) transfers: &'a Transfers,
 }
 
 impl Ended<'_> {
@@ -23,6 +25,8 @@ impl Ended<'_> {
         let mut broken = |invariant, text: Option<String>| {
             found.extend(text.map(|t| violation(h, self.course, invariant, &t)));
         };
+        tally::checked("J2", self.rows.len());
+        tally::checked("J4", 1);
         broken("J2", self.names_the_right_ones(h));
         for row in self.rows {
             broken("J2", self.untrue(h, row, work, &views));
@@ -100,8 +104,8 @@ impl Ended<'_> {
             Status::Failed(Failure::Error { message, .. }) => {
                 given == Some(Given::Error) && message == "asked for"
             }
-            // Nobody is given a state while calls are judged.
-            Status::Failed(Failure::Overloaded | Failure::Unreadable | Failure::InState) => false,
+            Status::Failed(Failure::InState) => !done && self.is_in_state(h, m, work),
+            Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
             Status::NoSuchMethod => given == Some(Given::NoSuchMethod),
             Status::Left => out(false),
             Status::Unreachable(Unreachable::NotMember) => {
@@ -116,6 +120,33 @@ impl Ended<'_> {
             Status::NotAwaited => true,
         };
         (!right).then(|| format!("{} is said to be {:?}, gave {given:?}", h.name_of(m), row.status))
+    }
+
+    /// Whether `target` took a state during the call, from a provider that had run it by then.
+    fn is_in_state(&self, h: &History, target: Uuid, work: &Work) -> bool {
+        let during = self.course.began..self.to;
+        let Some(life) = h.life_of(target) else { return false };
+        let states = h.facts_of(life).filter_map(|(i, f)| match f.what {
+            What::StateFetched(_, StateEnded::Given(by, _)) if during.contains(&i) => Some((i, by)),
+            _ => None,
+        });
+        let ran = |(taken, provider): (usize, Uuid)| {
+            let runs = work.carried_out.get(&(self.course.op, provider));
+            runs.map(|runs| runs.iter().any(|(i, _)| *i < taken))
+        };
+        let mut verdicts = states.map(ran).peekable();
+        verdicts.peek().is_some()
+            && verdicts.any(|ran| {
+                let limit = ran.is_none().then_some(Limit::IncompleteProvider);
+                !tally::violates("J2", ran == Some(true), limit)
+            })
+    }
+
+    /// A caller that waits for a state learns of views only afterwards.
+    fn held_back(&self, h: &History, view_installed: Time) -> Option<Limit> {
+        let turn =
+            h.facts.partition_point(|f| f.at < view_installed)..position_after(h, view_installed);
+        self.transfers.is_fetching(self.course.made.caller, turn).then_some(Limit::HeldBackByState)
     }
 
     /// J3: who is out of the view is decided with it.
@@ -136,6 +167,7 @@ impl Ended<'_> {
             }
             Status::Left | Status::Unreachable(_) => false,
         };
+        let late = tally::violates("J3", !late, self.held_back(h, *at));
         late.then(|| format!("{} was out at {at} and is {:?}", h.name_of(row.member), row.status))
     }
 
@@ -145,7 +177,8 @@ impl Ended<'_> {
         for (at, v) in self.later(h, views, true) {
             open.retain(|m| !self.is_out(h, *m, v));
             if open.is_empty() {
-                return Some(format!("nobody was left at {at}, and it went on"));
+                let late = tally::violates("J3", false, self.held_back(h, *at));
+                return late.then(|| format!("nobody was left at {at}, and it went on"));
             }
         }
         None

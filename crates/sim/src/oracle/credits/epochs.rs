@@ -1,7 +1,7 @@
 //! E5: what views do to accounts. Both ends of a new one begin with the maximum, and whoever waits
 //! for a member that is gone waits no longer.
 
-use super::super::Violation;
+use super::super::{Violation, tally};
 use super::ledger::{Ledger, begins};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
@@ -79,6 +79,10 @@ fn new_account(
     let theirs = ledger.messages(pool, peer, h.id(life)).filter(|s| s.at <= sampled);
     let late = theirs.filter(|s| ledger.delivered(s.message, life).is_none_or(|at| at >= begun));
     let received: u64 = late.map(|s| ledger.cost(s.message)).sum();
+    if [life, peer].iter().any(|l| ledger.is_incomplete(pool, *l, sampled)) {
+        return None;
+    }
+    tally::checked("E5", 1);
     let counted = a.unconsumed + a.ungranted;
     let text = if a.balance + used < a.max {
         format!("balance {} of {}, but only {used} were sent since", a.balance, a.max)
@@ -100,6 +104,7 @@ fn waits(h: &History, life: Life, at: usize, gone: Uuid) -> Vec<Violation> {
     for (i, f) in h.facts_of(life) {
         match &f.what {
             What::Sent(m) if i < at && is_for(*m) => {
+                tally::checked("E5", 1);
                 open.insert(*m);
             }
             What::Resolved(m, _) if f.at <= began + AT_ONCE => {

@@ -1,6 +1,6 @@
 //! E9: grants. Whoever takes credit takes what the other end granted, once.
 
-use super::super::Violation;
+use super::super::{Violation, tally};
 use crate::history::{History, What};
 use rgroups_core::{Pool, Time, Trace, Uuid, ViewId};
 use std::collections::BTreeMap;
@@ -34,6 +34,7 @@ pub(super) fn pair_up(h: &History) -> (Grants, Vec<Violation>) {
             What::Trace(Trace::Credited { from, pool, bytes }) => {
                 let list = grants.entry((*pool, *from, local)).or_default();
                 let open = list.iter_mut().find(|g| g.taken.is_none() && g.bytes == *bytes);
+                tally::checked("E9", 1);
                 match open {
                     Some(g) => g.taken = Some(f.at),
                     None => {

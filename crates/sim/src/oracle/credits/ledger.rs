@@ -34,6 +34,8 @@ pub(super) struct Ledger<'a> {
     frag_size: u64,
     sent: BTreeMap<Life, Vec<Sent>>,
     delivered: BTreeMap<(MessageId, Life), Time>,
+    /// Since when a member may have been charged for traffic that is not in the ledger.
+    unlisted: BTreeMap<(Pool, Life), Time>,
 }
 
 impl<'a> Ledger<'a> {
@@ -61,7 +63,13 @@ impl<'a> Ledger<'a> {
             let over = end.map(|(at, _)| *at);
             sent.entry(life).or_default().push(Sent { message: *m, at: f.at, over });
         }
-        Self { h, frag_size: c.frag_size, sent, delivered }
+        Self { h, frag_size: c.frag_size, sent, delivered, unlisted: unlisted(h, c) }
+    }
+
+    /// Whether `sender` may have used this pool for RPCs, states or total order up to this time. The
+    /// history does not record the size of that traffic.
+    pub(super) fn is_incomplete(&self, pool: Pool, sender: Life, until: Time) -> bool {
+        self.unlisted.get(&(pool, sender)).is_some_and(|since| *since <= until)
     }
 
     /// What `sender` sent in this pool with `receiver` among the destinations.
@@ -112,6 +120,40 @@ impl<'a> Ledger<'a> {
         }
         most.iter().sum()
     }
+}
+
+fn unlisted(h: &History, c: &Conditions) -> BTreeMap<(Pool, Life), Time> {
+    const BOTH: &[Pool] = &[Pool::Unicast, Pool::Multicast];
+    let mut since = BTreeMap::new();
+    let mut shared = None;
+    for f in &h.facts {
+        let Some(life) = f.life else { continue };
+        let pools = match &f.what {
+            What::Calls(_) => BOTH,
+            What::CarriedOut(..) | What::StateRequested(_) | What::FetchesState(..) => {
+                &[Pool::Unicast]
+            }
+            // Any member may become the sequencer, and every replica of a map answers.
+            What::Sent(m) if c.ordered && h.message(*m).to.is_none() => {
+                shared.get_or_insert(f.at);
+                &[]
+            }
+            What::Map(_) => {
+                shared.get_or_insert(f.at);
+                &[]
+            }
+            _ => &[],
+        };
+        for pool in pools {
+            since.entry((*pool, life)).or_insert(f.at);
+        }
+    }
+    if let Some(at) = shared {
+        for key in h.all_lives().flat_map(|l| BOTH.iter().map(move |pool| (*pool, l))) {
+            since.entry(key).and_modify(|first| *first = at.min(*first)).or_insert(at);
+        }
+    }
+    since
 }
 
 /// Whether the account with `peer` begins with the view `now`, when `before` was the one before:

@@ -7,7 +7,7 @@ mod rest;
 #[cfg(test)]
 mod tests;
 
-use super::{Conditions, Violation};
+use super::{Conditions, Violation, exclusions, tally};
 use crate::connections::Life;
 use crate::history::{Fact, History, Phase, What};
 use grants::Grants;
@@ -23,27 +23,12 @@ use std::sync::Arc;
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut ever_excluded: BTreeSet<(Uuid, Life)> = BTreeSet::new();
     for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        match &f.what {
-            What::Credits(pool, accounts) => {
-                found.extend(within_bounds(h, c, life, *pool, accounts, f.at));
-            }
-            What::Unread(bytes) => {
-                let owed = bytes.iter().filter(|(from, _)| !ever_excluded.contains(&(*from, life)));
-                let owed: Vec<(Uuid, u64)> = owed.copied().collect();
-                found.extend(receiver_memory(h, c, life, &owed, f.at));
-            }
-            // A sender that excluded the receiver charges it nothing; as long as the receiver does
-            // not know, it takes what reaches it.
-            What::View(v) => {
-                let lives = h.all_lives().filter(|l| !v.contains(h.id(*l)));
-                ever_excluded.extend(lives.map(|l| (h.id(life), l)));
-            }
-            _ => {}
+        if let (Some(life), What::Credits(pool, accounts)) = (f.life, &f.what) {
+            found.extend(within_bounds(h, c, life, *pool, accounts, f.at));
         }
     }
+    found.extend(receiver_memory(h, c));
     let ledger = Ledger::new(h, c);
     let (grants, unpaired) = grants::pair_up(h);
     found.extend(unpaired);
@@ -69,7 +54,7 @@ fn within_bounds(
         // A regular and an out-of-band message may wait at the head of their lines.
         let lowest = -2 * i64::try_from(c.largest_message.max(a.max)).unwrap_or(i64::MAX / 2);
         let too_much = a.balance > a.max || a.shown > a.balance as i64;
-        if too_much || a.shown < lowest {
+        if tally::violates("E1", !too_much && a.shown >= lowest, None) {
             let (who, peer) = (h.name(life), h.name_of(a.peer));
             let text = format!(
                 "{who} for {peer} at {at} ({pool:?}): balance {}, shown {}, max {}",
@@ -83,18 +68,14 @@ fn within_bounds(
 
 /// E7: undelivered bytes of one sender: both pools and one message in each, and as much again in
 /// the first view of a pair or while the receiver's own calls wait.
-fn receiver_memory(
-    h: &History,
-    c: &Conditions,
-    life: Life,
-    unread: &[(Uuid, u64)],
-    at: Time,
-) -> Vec<Violation> {
+fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     const POOLS: u64 = 2;
     let limit = POOLS * 2 * (c.max_credits + c.largest_message);
-    let over = unread.iter().filter(|(_, bytes)| *bytes > limit);
-    over.map(|(from, bytes)| {
-        let (who, from) = (h.name(life), h.name_of(*from));
+    let samples = exclusions::unread(h).into_iter();
+    let over =
+        samples.filter(|(.., bytes, exempt)| tally::violates("E7", *bytes <= limit, *exempt));
+    over.map(|(i, life, from, bytes, _)| {
+        let (who, from, at) = (h.name(life), h.name_of(from), h.facts[i].at);
         let text = format!("{who} at {at}: {bytes} unread bytes of {from}, limit {limit}");
         Violation::new("E7", text)
     })
@@ -139,7 +120,7 @@ fn right_peers(
     let view = view?;
     let has: BTreeSet<Uuid> = list.iter().map(|a| a.peer).collect();
     let should: BTreeSet<Uuid> = view.members.iter().copied().collect();
-    (has != should).then(|| {
+    tally::violates("E3", has == should, None).then(|| {
         let text = format!(
             "{} keeps {pool:?} accounts of {}, members are {}",
             h.name(life),

@@ -24,7 +24,7 @@
 //! Too much is gone as soon as the sender has the maximum; too little is healed by the first credit
 //! request (DECISIONS of flow control: `docs/decisions/008`), so neither grows.
 
-use super::super::Violation;
+use super::super::{Limit, Violation, tally};
 use super::grants::{Grant, Grants};
 use super::ledger::{Ledger, Sent, beginning};
 use crate::connections::Life;
@@ -71,17 +71,24 @@ pub(super) fn check(
     );
     let mut found = Vec::new();
     let more = uncharged(h, ledger, p, &begun) + late_grants(grants, &begun);
-    if sum > mine.max + more {
+    // Traffic in flight at the beginning excuses a difference only as far as its size is known.
+    let unknown = ledger.is_incomplete(pool, p.sender, begun.sender.max(begun.receiver));
+    let violates = |invariant, exact: bool, explained: bool| {
+        let drift = unknown || explained && !exact;
+        tally::violates(invariant, exact, drift.then_some(Limit::CreditDrift))
+    };
+    if violates("E2", sum <= mine.max, sum <= mine.max + more) {
         let text = format!("{parts} is above {}, and only {more} can be explained", mine.max);
         found.push(Violation::new("E2", text));
     }
     let less = uncounted(h, ledger, p, &begun) + lost_grants(grants, &begun);
-    if sum + less < mine.max {
+    if violates("E4", sum >= mine.max, sum + less >= mine.max) {
         let text = format!("{parts} is below {}, and only {less} can be explained", mine.max);
         found.push(Violation::new("E4", text));
     }
     let charged = charged(h, ledger, p, &begun);
-    if mine.charged > charged {
+    let listed = !ledger.is_incomplete(pool, p.sender, h.facts[rest].at);
+    if listed && tally::violates("E6", mine.charged <= charged, None) {
         let text = format!(
             "{s} to {r} ({pool:?}): {} were charged, but applications sent only {charged}",
             mine.charged

@@ -1,0 +1,221 @@
+//! What state transfer changes for the other oracles.
+//!
+//! A multicast that a transferred state contains counts as delivered through that state. While a
+//! member waits for a state, its stack installs views and receives multicasts that the application
+//! only sees when the transfer ends.
+
+use super::Limit;
+use crate::cluster::StateEnded;
+use crate::connections::Life;
+use crate::history::{Fact, History, MessageId, What};
+use rgroups_core::{OpId, Trace, View, ViewId};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The state transfers of a run. Positions are indices into [`History::facts`].
+#[derive(Default)]
+pub(super) struct Transfers {
+    /// From each request to its end, or to `usize::MAX`.
+    fetches: Vec<(Life, Range<usize>)>,
+    /// The first state of a member that contained a message.
+    covered: BTreeMap<(Life, MessageId), usize>,
+    /// The first state of a member whose provider had missed a message.
+    missed: BTreeMap<(Life, MessageId), usize>,
+}
+
+impl Transfers {
+    pub(super) fn of(h: &History) -> Self {
+        let mut transfers = Self::default();
+        let mut open: BTreeMap<(Life, OpId), usize> = BTreeMap::new();
+        let mut state: &[MessageId] = &[];
+        for (i, f) in h.facts.iter().enumerate() {
+            let Some(life) = f.life else { continue };
+            match &f.what {
+                What::FetchesState(op, _) => drop(open.insert((life, *op), i)),
+                What::StateTaken(contents) => {
+                    state = contents;
+                    for m in state {
+                        transfers.covered.entry((life, *m)).or_insert(i);
+                    }
+                }
+                What::StateFetched(op, end) => {
+                    let began = open.remove(&(life, *op)).unwrap_or(i);
+                    transfers.fetches.push((life, began..i));
+                    if let StateEnded::Given(provider, _) = end
+                        && let Some(provider) = h.life_of(*provider)
+                    {
+                        for m in missed_by(h, provider, state, began..i) {
+                            transfers.missed.entry((life, m)).or_insert(i);
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        transfers.fetches.extend(open.into_iter().map(|((life, _), i)| (life, i..usize::MAX)));
+        transfers
+    }
+
+    /// Where `life` first took a state that contains `m`.
+    pub(super) fn covered_at(&self, life: Life, m: MessageId) -> Option<usize> {
+        self.covered.get(&(life, m)).copied()
+    }
+
+    /// Whether `life` took a state that contains `m` before position `end`.
+    pub(super) fn covers(&self, life: Life, m: MessageId, end: usize) -> bool {
+        self.covered_at(life, m).is_some_and(|at| at < end)
+    }
+
+    /// The limit that applies if `life` took, before `end`, the state of a provider that missed `m`.
+    pub(super) fn limit(&self, life: Life, m: MessageId, end: usize) -> Option<Limit> {
+        self.missed.get(&(life, m)).filter(|at| **at < end).map(|_| Limit::IncompleteProvider)
+    }
+
+    /// Whether a state ever took the place of `m` at `life`, with or without containing it.
+    pub(super) fn replaces(&self, life: Life, m: MessageId) -> bool {
+        self.covered.contains_key(&(life, m)) || self.missed.contains_key(&(life, m))
+    }
+
+    /// The intervals in which `life` waited for a state.
+    pub(super) fn fetches_of(&self, life: Life) -> impl Iterator<Item = &Range<usize>> {
+        self.fetches.iter().filter(move |(l, _)| *l == life).map(|(_, during)| during)
+    }
+
+    /// Whether `life` was waiting for a state at some position in `during`.
+    pub(super) fn is_fetching(&self, life: Life, during: Range<usize>) -> bool {
+        self.fetches_of(life).any(|f| f.start < during.end && during.start < f.end)
+    }
+}
+
+/// Multicasts sent before the end of a transfer that are not in its state, and that the provider did
+/// not deliver afterwards either.
+fn missed_by(
+    h: &History,
+    provider: Life,
+    state: &[MessageId],
+    transfer: Range<usize>,
+) -> Vec<MessageId> {
+    let later = h.facts[transfer.start..].iter().filter_map(|f| match f.what {
+        What::Delivered { message, .. } if f.life == Some(provider) => Some(message),
+        _ => None,
+    });
+    let has: BTreeSet<MessageId> = later.chain(state.iter().copied()).collect();
+    let sent = h.facts[..transfer.end].iter().filter_map(|f| match f.what {
+        What::Sent(m) if h.message(m).to.is_none() => Some(m),
+        _ => None,
+    });
+    sent.filter(|m| !has.contains(m)).collect()
+}
+
+/// Which views [`in_stack_order`] reports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Views {
+    /// Those that the application saw in the end.
+    Seen,
+    /// Also those that were still held back when the member ended.
+    Installed,
+}
+
+/// The history with each held-back view moved to where the stack installed it. The multicasts that
+/// were held back in front of a view move with it, so their order relative to views is unchanged.
+pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
+    if !h.facts.iter().any(|f| matches!(f.what, What::FetchesState(..))) {
+        return Cow::Borrowed(h);
+    }
+    // Where each fact goes: directly after the fact at this position.
+    let mut places: Vec<usize> = (0..h.facts.len()).collect();
+    let mut known: BTreeMap<ViewId, &Arc<View>> = BTreeMap::new();
+    let mut installed: BTreeMap<(Life, ViewId), usize> = BTreeMap::new();
+    let mut multicasts: BTreeMap<Life, Vec<usize>> = BTreeMap::new();
+    for (i, f) in h.facts.iter().enumerate() {
+        let Some(life) = f.life else { continue };
+        match &f.what {
+            What::Trace(Trace::ViewPassed { view, .. }) => {
+                installed.entry((life, *view)).or_insert_with(|| end_of_turn(h, i));
+            }
+            What::Delivered { multicast: true, .. } => multicasts.entry(life).or_default().push(i),
+            What::View(view) => {
+                known.insert(view.id, view);
+                let before = multicasts.remove(&life).unwrap_or_default();
+                let Some(at) = installed.remove(&(life, view.id)) else { continue };
+                before.into_iter().chain([i]).for_each(|n| places[n] = n.min(at));
+            }
+            _ => {}
+        }
+    }
+    let mut facts: Vec<(usize, Fact)> = places.into_iter().zip(h.facts.iter().cloned()).collect();
+    for ((life, id), at) in installed.into_iter().filter(|_| views == Views::Installed) {
+        let Some(view) = known.get(&id) else { continue };
+        let what = What::View(Arc::clone(view));
+        facts.push((at, Fact { at: h.facts[at].at, life: Some(life), what }));
+    }
+    facts.sort_by_key(|(place, _)| *place);
+    let facts = facts.into_iter().map(|(place, f)| Fact { at: h.facts[place].at, ..f });
+    let mut moved = h.clone();
+    moved.facts = facts.collect();
+    Cow::Owned(moved)
+}
+
+/// The last fact of the turn to which the fact at `position` belongs.
+fn end_of_turn(h: &History, position: usize) -> usize {
+    let first = &h.facts[position];
+    let turn = h.facts[position..].iter().take_while(|f| f.at == first.at && f.life == first.life);
+    position + turn.count() - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::made::*;
+    use super::*;
+
+    /// B takes the state of C while a multicast of A is in flight; the run comes to rest.
+    fn judged(in_state: bool, provider_delivers: bool) -> Vec<&'static str> {
+        let mut h = together();
+        let m = send(&mut h, A, None);
+        deliver(&mut h, A, m);
+        push(&mut h, B, What::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
+        push(&mut h, B, What::StateTaken(in_state.then_some(m).into_iter().collect()));
+        push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Given(id(C), 0)));
+        match provider_delivers {
+            true => deliver(&mut h, C, m),
+            false => push(&mut h, C, What::Died { power_off: false }),
+        }
+        phase(&mut h, crate::history::Phase::AtRest);
+        names(&super::super::delivery::check(&h, &conditions()))
+    }
+
+    #[test]
+    fn a_multicast_is_delivered_through_a_state_only_if_the_state_contains_it() {
+        assert_eq!(judged(true, true), [""; 0]);
+        assert_eq!(judged(false, true), ["C7"]);
+    }
+
+    #[test]
+    fn a_state_may_lack_what_its_provider_never_had() {
+        assert_eq!(judged(false, false), [""; 0]);
+    }
+
+    #[test]
+    fn a_held_back_view_moves_to_its_installation_with_the_multicasts_before_it() {
+        let mut h = together();
+        push(&mut h, B, What::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
+        let (before, after) = (send(&mut h, C, None), send(&mut h, A, None));
+        let next = view(4, A, &[A, B]).id;
+        push(&mut h, B, What::Trace(Trace::ViewPassed { layer: 0, view: next }));
+        install(&mut h, A, 4, A, &[A, B]);
+        let stack_time = h.facts[h.facts.len() - 2].at;
+        let views = |h: &History, which| in_stack_order(h, which).views_of(B).len();
+        assert_eq!((views(&h, Views::Seen), views(&h, Views::Installed)), (1, 2));
+
+        deliver(&mut h, B, before);
+        install(&mut h, B, 4, A, &[A, B]);
+        deliver(&mut h, B, after);
+        let moved = in_stack_order(&h, Views::Seen);
+        let last: Vec<_> = moved.facts.iter().rev().take(4).map(|f| (f.life, f.at)).collect();
+        assert_eq!(last[2..], [(Some(B), stack_time); 2]);
+        assert_eq!(last[0].1, h.facts.last().unwrap().at);
+        assert_eq!(moved.views_of(B)[1].0, h.facts.len() - 3);
+    }
+}
