@@ -46,7 +46,8 @@ impl Transfers {
                     if let StateEnded::Given(provider, _) = end
                         && let Some(provider) = h.life_of(*provider)
                     {
-                        for m in missed_by(h, provider, state, began..i) {
+                        for m in missed_by(h, provider, state, cut(h, life, provider, began..i)..i)
+                        {
                             transfers.missed.entry((life, m)).or_insert(i);
                         }
                     }
@@ -89,8 +90,16 @@ impl Transfers {
     }
 }
 
+/// Where `provider` was last asked for its state by `requester` during a transfer.
+fn cut(h: &History, requester: Life, provider: Life, transfer: Range<usize>) -> usize {
+    let asked = |f: &Fact| matches!(f.what, What::StateRequested(by) if by == h.id(requester));
+    let last =
+        transfer.clone().rfind(|i| h.facts[*i].life == Some(provider) && asked(&h.facts[*i]));
+    last.unwrap_or(transfer.start)
+}
+
 /// Multicasts sent before the end of a transfer that are not in its state, and that the provider did
-/// not deliver afterwards either.
+/// not deliver after the cut either.
 fn missed_by(
     h: &History,
     provider: Life,
