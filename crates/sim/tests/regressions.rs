@@ -6,13 +6,9 @@ use std::path::Path;
 
 /// Scenarios that still fail, with the invariants that they violate. Remove a line with its fix.
 const KNOWN_FAILING: &[(&str, &str)] = &[
-    ("primary-after-one-of-two-dies", "P3"),
-    ("rpc-covered-by-state", "J2 J5 J6"),
-    ("rpc-covered-by-state-ordered", "J2 J5 J6"),
     ("sequencer-gap-without-copies", "C3 C5"),
     ("sequencer-star-undelivered", "C5 C7"),
     ("state-exceeds-window-bytes", "F1"),
-    ("state-for-sole-member", "I1"),
     ("state-misses-dead-sender", "I2"),
 ];
 

@@ -134,7 +134,7 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::{Duration, OpId, Primacy, Trace, ViewId};
+    use rgroups_core::{Duration, OpId, Trace, ViewId};
 
     fn begin(h: &mut History, by: Life, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
