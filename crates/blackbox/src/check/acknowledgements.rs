@@ -1,0 +1,129 @@
+//! The guarantees of `send_and_wait` and `flush`.
+
+use super::separation::{owed_until, together_until};
+use super::{Report, Rule};
+use crate::history::{History, LoggedCall, MemberLog};
+use crate::record::{Call, CallResult, Level, Outcome};
+
+pub(super) fn check(history: &History, report: &mut Report) {
+    for caller in &history.members {
+        for (call, outcome) in outcomes(caller) {
+            check_outcome(history, caller, call, outcome, report);
+        }
+    }
+    // A caller acknowledges its own messages as soon as they are in its event queue.
+    for (caller, receiver) in history.pairs().filter(|(a, b)| a.id != b.id) {
+        let acknowledged = outcomes(caller).filter(|(_, o)| o.acknowledged.contains(&receiver.id));
+        let (mut multicasts, mut unicasts, mut flushes) = (Vec::new(), Vec::new(), Vec::new());
+        for (call, outcome) in acknowledged {
+            match call.call {
+                Call::Flush => flushes.push((call, outcome)),
+                Call::Send(send) if send.level != Some(Level::Deliver) => {}
+                Call::Send(send) if send.to.is_none() => multicasts.push(call),
+                Call::Send(_) => unicasts.push(call),
+            }
+        }
+        let claims = Claims { history, caller, receiver };
+        for call in multicasts.iter().chain(&unicasts) {
+            if call.send().is_some_and(|send| send.size > 0) {
+                claims.expect_consumed(Rule::Acknowledged, (caller, call), call, report);
+            }
+        }
+        claims.check_earlier(Rule::Coverage, caller, true, &multicasts, report);
+        claims.check_earlier(Rule::Coverage, caller, false, &unicasts, report);
+        for author in &history.members {
+            // A flush covers the members that answered it without being separated from its caller.
+            let covering = flushes.iter().filter(|(flush, outcome)| {
+                outcome.acknowledged.contains(&author.id)
+                    && together_until(caller, author, flush.view) > flush.end
+            });
+            let covering: Vec<_> = covering.map(|(flush, _)| *flush).collect();
+            claims.check_earlier(Rule::Flush, author, true, &covering, report);
+        }
+    }
+}
+
+fn outcomes(caller: &MemberLog) -> impl Iterator<Item = (&LoggedCall, &Outcome)> {
+    caller.calls.values().filter_map(|call| match &call.result {
+        Some(CallResult::Outcome(outcome)) => Some((call, outcome)),
+        _ => None,
+    })
+}
+
+fn check_outcome(
+    history: &History,
+    caller: &MemberLog,
+    call: &LoggedCall,
+    outcome: &Outcome,
+    report: &mut Report,
+) {
+    let mut listed =
+        [&outcome.acknowledged[..], &outcome.unacknowledged, &outcome.not_receiving].concat();
+    listed.sort_unstable();
+    let addressed = match call.send().and_then(|send| send.to) {
+        Some(to) => Some(vec![to]),
+        None => caller
+            .position(call.view)
+            .filter(|_| outcome.view_unchanged)
+            .map(|position| caller.views[position].view.members.clone()),
+    };
+    let valid = listed.windows(2).all(|pair| pair[0] != pair[1])
+        && addressed.is_none_or(|members| members.iter().all(|m| listed.contains(m)))
+        && (!outcome.success || outcome.unacknowledged.is_empty())
+        // Every member of this test receives.
+        && outcome.not_receiving.is_empty();
+    report.expect(Rule::Outcome, valid, || {
+        format!("{} returned {outcome:x?}", history.describe(caller, call))
+    });
+}
+
+/// What the calls of `caller` claim about `receiver`.
+struct Claims<'a> {
+    history: &'a History,
+    caller: &'a MemberLog,
+    receiver: &'a MemberLog,
+}
+
+impl Claims<'_> {
+    /// Checks each message of `author` against the first of the `later` calls to cover it.
+    fn check_earlier(
+        &self,
+        rule: Rule,
+        author: &MemberLog,
+        multicast: bool,
+        later: &[&LoggedCall],
+        report: &mut Report,
+    ) {
+        for (call, send) in author.accepted() {
+            if send.size == 0 || send.to.is_none() != multicast {
+                continue;
+            }
+            let covering = later.iter().filter(|later| later.start > call.end);
+            let Some(claim) = covering.min_by_key(|later| later.end) else { continue };
+            if owed_until(self.history, (author, call, send), self.receiver) > claim.end {
+                self.expect_consumed(rule, (author, call), claim, report);
+            }
+        }
+    }
+
+    fn expect_consumed(
+        &self,
+        rule: Rule,
+        (author, message): (&MemberLog, &LoggedCall),
+        claim: &LoggedCall,
+        report: &mut Report,
+    ) {
+        let Self { history, caller, receiver } = self;
+        let time = receiver.delivery((author.id, message.id)).map(|delivery| delivery.time);
+        report.expect(rule, time.is_some_and(|time| time <= claim.end), || {
+            let when = time.map(|time| format!("at {:.3} s", history.seconds(time)));
+            format!(
+                "{} acknowledged {} but consumed {} {}",
+                receiver.name,
+                history.describe(caller, claim),
+                history.describe(author, message),
+                when.as_deref().unwrap_or("at no time"),
+            )
+        });
+    }
+}

@@ -1,0 +1,42 @@
+//! Checks a history against `docs/guarantees.md`. Each exemption names the limit that allows it.
+
+mod acknowledgements;
+mod agreement;
+mod delivery;
+mod report;
+mod separation;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use crate::history::History;
+use crate::record::Send;
+use crate::scenario::Ordering;
+pub(crate) use report::{Report, Rule};
+use rgroups::Flags;
+
+/// Applies every safety rule to `history`.
+pub(crate) fn check(history: &History) -> Report {
+    let mut report = Report::default();
+    views::check(history, &mut report);
+    delivery::check(history, &mut report);
+    acknowledgements::check(history, &mut report);
+    agreement::check(history, &mut report);
+    report
+}
+
+/// Returns whether a surviving member still lacks a message that it is owed.
+pub(crate) fn has_losses(history: &History) -> bool {
+    let mut report = Report::default();
+    for (sender, receiver) in history.pairs() {
+        delivery::check_losses(history, sender, receiver, &mut report);
+    }
+    report.violated().contains(&Rule::NoLoss)
+}
+
+/// Returns whether a message passes through the sequencer.
+fn is_ordered(history: &History, send: &Send) -> bool {
+    history.scenario.ordering == Ordering::Total
+        && send.to.is_none()
+        && !send.has(Flags::OOB | Flags::NO_TOTAL_ORDER | Flags::NO_RELIABILITY)
+}

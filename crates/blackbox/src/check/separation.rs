@@ -1,0 +1,68 @@
+//! Determines for how long a message is owed to a member.
+
+use super::is_ordered;
+use crate::history::{History, LoggedCall, LoggedView, MemberLog};
+use crate::record::{MemberId, Notice, Send, Time, ViewId};
+
+/// Returns whether `view`, installed by `own`, ends or interrupts its time together with `other`.
+pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bool {
+    !view.view.members.contains(&other)
+        || view.view.subgroups.iter().any(|group| group.contains(&own) != group.contains(&other))
+        || view.notices.contains(&Notice::Rejoining)
+}
+
+/// Returns whether the change from `old` to `new` may lose messages of the sequencer of `old`.
+///
+/// Limits: "Lost sequencer tail" and "No tail repair with NAKACK4".
+pub(super) fn loses_sequencer_tail(
+    history: &History,
+    own: MemberId,
+    old: &LoggedView,
+    new: &LoggedView,
+) -> bool {
+    let sequencer_failed = old.view.members.first().is_some_and(|s| separates(new, own, *s));
+    sequencer_failed && (!history.scenario.has_tail_repair() || !new.notices.is_empty())
+}
+
+/// Returns the time of the first view change after `since` that `ends` accepts: `Time::MAX` if there
+/// is none, and 0 if the member never installed `since`.
+fn first_change(
+    member: &MemberLog,
+    since: ViewId,
+    ends: impl Fn(&LoggedView, &LoggedView) -> bool,
+) -> Time {
+    let Some(position) = member.position(since) else { return 0 };
+    let change = member.views[position..].windows(2).find(|pair| ends(&pair[0], &pair[1]));
+    change.map(|pair| pair[1].time).or_else(|| member.unread_view_time()).unwrap_or(Time::MAX)
+}
+
+/// Returns until when `a` and `b` stayed in a common view, starting from the view `since`.
+///
+/// Limits: "Separated members" and "Messages sent before a join".
+pub(super) fn together_until(a: &MemberLog, b: &MemberLog, since: ViewId) -> Time {
+    let until = |own: &MemberLog, other: &MemberLog| {
+        first_change(own, since, |_, new| separates(new, own.id, other.id))
+    };
+    until(a, b).min(until(b, a))
+}
+
+/// Returns the time from which a documented limit allows `receiver` to lack the message.
+pub(super) fn owed_until(
+    history: &History,
+    (sender, call, send): (&MemberLog, &LoggedCall, &Send),
+    receiver: &MemberLog,
+) -> Time {
+    if !send.is_addressed_to(receiver.id) {
+        return 0;
+    }
+    let together = together_until(sender, receiver, call.view);
+    if !is_ordered(history, send) {
+        return together;
+    }
+    let tail_lost = |member: &MemberLog| {
+        first_change(member, call.view, |old, new| {
+            loses_sequencer_tail(history, member.id, old, new)
+        })
+    };
+    together.min(tail_lost(sender)).min(tail_lost(receiver))
+}

@@ -1,0 +1,247 @@
+//! One run: forms a group, injects faults under load, lets the group recover and checks it.
+
+use crate::check::{self, Report, Rule};
+use crate::cluster::Cluster;
+use crate::history::MemberLog;
+use crate::member::Command;
+use crate::network::{HOSTS, Network, NetworkKind};
+use crate::record::{self, CallResult};
+use crate::scenario::Scenario;
+use anyhow::{Result, ensure};
+use fastrand::Rng;
+use rustix::process::Signal;
+use std::fs::File;
+use std::io::Write;
+use std::ops::Range;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// The deadline for each step of the recovery. Only a failing run waits this long.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Pauses and partitions of this length, in milliseconds, end before anyone is excluded.
+const SHORT: Range<u64> = 200..1500;
+
+/// Pauses and partitions of this length, in milliseconds, usually cause an exclusion and a merge.
+const LONG: Range<u64> = 3500..6000;
+
+#[derive(Clone, Debug)]
+enum Fault {
+    Kill,
+    Leave,
+    SlowReader,
+    Pause(Range<u64>),
+    Partition(Range<u64>),
+}
+
+const FAULTS: [Fault; 7] = [
+    Fault::Kill,
+    Fault::Leave,
+    Fault::SlowReader,
+    Fault::Pause(SHORT),
+    Fault::Pause(LONG),
+    Fault::Partition(SHORT),
+    Fault::Partition(LONG),
+];
+
+/// Runs `scenario`, writes its history to `dir` and checks it.
+pub(crate) fn run(scenario: &Scenario, network: NetworkKind, dir: &Path) -> Result<Report> {
+    std::fs::create_dir_all(dir)?;
+    let mut rng = Rng::with_seed(scenario.seed);
+    let loss_percent = rng.u8(..=3);
+    let credits = rng.bool().then_some(1_000_000).filter(|_| scenario.has_tail_repair());
+    let mut run = Run {
+        cluster: Cluster::new(*scenario, Network::create(network, loss_percent)?, credits, dir),
+        rng,
+        journal: File::create(dir.join("faults.log"))?,
+        problems: Vec::new(),
+    };
+    run.note(&format!(
+        "{scenario} --network {network}: {loss_percent} % loss, credits {credits:?}"
+    ))?;
+
+    run.form_group()?;
+    for _ in 0..scenario.rounds {
+        let mut faults = FAULTS;
+        run.rng.shuffle(&mut faults);
+        faults.into_iter().try_for_each(|fault| run.inject(fault))?;
+    }
+    run.recover()?;
+    run.problems.extend(run.cluster.failures()?);
+    run.cluster.shut_down()?;
+
+    let mut report = check::check(&run.cluster.history);
+    report.expect(Rule::Recovery, run.problems.is_empty(), || run.problems.join("; "));
+    Ok(report)
+}
+
+struct Run {
+    cluster: Cluster,
+    rng: Rng,
+    journal: File,
+    /// Violations of [`Rule::Recovery`].
+    problems: Vec<String>,
+}
+
+impl Run {
+    fn form_group(&mut self) -> Result<()> {
+        for host in 0..HOSTS {
+            self.start(host)?;
+            let joined = |cluster: &Cluster| !cluster.member(host).views.is_empty();
+            self.cluster.wait_until(PATIENCE, |c| joined(c) || c.has_exited(host))?;
+            ensure!(joined(&self.cluster), "a member did not join: {:?}", self.cluster.failures()?);
+        }
+        self.sleep(500..1000);
+        Ok(())
+    }
+
+    fn inject(&mut self, fault: Fault) -> Result<()> {
+        let host = self.pick_victim()?;
+        let other = (host + self.rng.usize(1..HOSTS)) % HOSTS;
+        let names = [host, other].map(|host| self.cluster.member(host).name.clone());
+        let [name, other_name] = &names;
+        match fault {
+            Fault::Kill => {
+                // One survivor misses the victim's last messages.
+                self.note(&format!("cut {name} from {other_name}"))?;
+                self.cluster.set_cuts(|a, b| (a, b) == (host, other))?;
+                self.sleep(0..400);
+                self.note(&format!("kill {name}"))?;
+                self.cluster.kill(host)?;
+                self.cluster.set_cuts(|_, _| false)?;
+                self.sleep(0..1000);
+                self.start(host)?;
+            }
+            Fault::Leave => {
+                self.note(&format!("close {name}"))?;
+                self.cluster.tell(host, &Command::Close)?;
+                self.expect(&format!("{name} to close"), |cluster| cluster.has_exited(host))?;
+                self.cluster.kill(host)?;
+                self.start(host)?;
+            }
+            Fault::SlowReader => {
+                self.note(&format!("slow down the reader of {name}"))?;
+                let delay = Duration::from_millis(self.rng.u64(3..30));
+                self.cluster.tell(host, &Command::ReadDelay(delay))?;
+                self.sleep(1000..2500);
+                self.cluster.tell(host, &Command::ReadDelay(Duration::ZERO))?;
+            }
+            Fault::Pause(millis) => {
+                self.note(&format!("pause {name}"))?;
+                self.cluster.signal(host, Signal::STOP)?;
+                self.sleep(millis);
+                self.cluster.signal(host, Signal::CONT)?;
+            }
+            Fault::Partition(millis) => {
+                let side = &[host, other][..self.rng.usize(1..=2)];
+                self.note(&format!("partition {:?} from the others", &names[..side.len()]))?;
+                self.cluster.set_cuts(|a, b| side.contains(&a) && !side.contains(&b))?;
+                self.sleep(millis);
+                self.cluster.set_cuts(|_, _| false)?;
+            }
+        }
+        self.note("end of the fault")?;
+        // Some faults hit a group that is still recovering from the previous one.
+        if self.rng.f64() < 0.7 {
+            self.cluster.wait_until(Duration::from_secs(5), |cluster| cluster.has_converged())?;
+        }
+        self.sleep(0..1000);
+        Ok(())
+    }
+
+    /// Picks a random host, with a bias towards the coordinator, which is also the sequencer.
+    fn pick_victim(&mut self) -> Result<usize> {
+        let (host, prefer_coordinator) = (self.rng.usize(..HOSTS), self.rng.f64() < 0.3);
+        self.cluster.read_logs()?;
+        let coordinator = self.cluster.member(host).views.last().map(|v| v.view.members[0]);
+        let is_coordinator = |host: &usize| Some(self.cluster.member(*host).id) == coordinator;
+        Ok((0..HOSTS).find(is_coordinator).filter(|_| prefer_coordinator).unwrap_or(host))
+    }
+
+    /// Random loss continues, because it suspends no guarantee.
+    fn recover(&mut self) -> Result<()> {
+        if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
+            return Ok(());
+        }
+        self.sleep(500..1000);
+        self.note("stop the load")?;
+        self.tell_all(&Command::StopLoad)?;
+        if !self.expect("all calls to return", |cluster| cluster.live().all(|m| m.idle))? {
+            return Ok(());
+        }
+        // The last messages must arrive without the help of later traffic.
+        self.cluster.mark_survivors();
+        self.wait_for_deliveries()?;
+        self.confirm()?;
+        self.wait_for_deliveries()
+    }
+
+    /// Requires a synchronous multicast and a flush to succeed at every member.
+    fn confirm(&mut self) -> Result<()> {
+        // An overloaded machine can still exclude a member, which fails these calls legitimately.
+        for attempts_left in (0..3).rev() {
+            if !self.expect("one view of all members", |cluster| cluster.has_converged())? {
+                break;
+            }
+            let views = |cluster: &Cluster| cluster.live().map(|m| m.views.len()).sum::<usize>();
+            let views_before = views(&self.cluster);
+            let calls_before: Vec<usize> = self.cluster.live().map(|m| m.calls.len()).collect();
+            self.note("confirm")?;
+            self.tell_all(&Command::Confirm)?;
+            let returned = |cluster: &mut Cluster| {
+                cluster.live().zip(&calls_before).all(|(m, calls)| m.idle && m.calls.len() > *calls)
+            };
+            if !self.expect("the final calls to return", returned)? {
+                break;
+            }
+            let failed = self.cluster.live().filter(|m| !final_calls_succeeded(m));
+            let failed: Vec<&str> = failed.map(|m| m.name.as_str()).collect();
+            if failed.is_empty() {
+                break;
+            }
+            if views(&self.cluster) == views_before || attempts_left == 0 {
+                self.problems.push(format!("the final send or flush failed at {failed:?}"));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until no message is outstanding. The final check reports those that remain.
+    fn wait_for_deliveries(&mut self) -> Result<()> {
+        self.cluster.wait_until(PATIENCE / 3, |cluster| !check::has_losses(&cluster.history))?;
+        Ok(())
+    }
+
+    fn start(&mut self, host: usize) -> Result<()> {
+        self.cluster.start(host, self.rng.u64(..))?;
+        self.note(&format!("start {}", self.cluster.member(host).name))
+    }
+
+    fn tell_all(&mut self, command: &Command) -> Result<()> {
+        (0..HOSTS).try_for_each(|host| self.cluster.tell(host, command))
+    }
+
+    /// Waits for `condition`, and records a problem if it does not come to hold.
+    fn expect(&mut self, what: &str, condition: impl FnMut(&mut Cluster) -> bool) -> Result<bool> {
+        let holds = self.cluster.wait_until(PATIENCE, condition)?;
+        if !holds {
+            self.problems.push(format!("timed out after {PATIENCE:?} waiting for {what}"));
+        }
+        Ok(holds)
+    }
+
+    fn sleep(&mut self, millis: Range<u64>) {
+        sleep(Duration::from_millis(self.rng.u64(millis)));
+    }
+
+    fn note(&mut self, text: &str) -> Result<()> {
+        Ok(writeln!(self.journal, "{:.3} {text}", self.cluster.history.seconds(record::now()))?)
+    }
+}
+
+fn final_calls_succeeded(member: &MemberLog) -> bool {
+    let mut calls = member.calls.values().rev().take(2);
+    calls.all(|call| matches!(&call.result, Some(CallResult::Outcome(o)) if o.success))
+}
