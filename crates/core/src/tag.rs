@@ -48,6 +48,13 @@ pub fn repairs_tails(m: Uuid) -> bool {
     capabilities(m) & TAIL_REPAIR != 0
 }
 
+/// Whether `a` and `b` exchange reports about the last messages of members that are gone. Members
+/// that keep copies repair the differences; those that keep none only detect them.
+#[must_use]
+pub fn share_tails(a: Uuid, b: Uuid) -> bool {
+    is_rgroups(a) && is_rgroups(b) && repairs_tails(a) == repairs_tails(b)
+}
+
 /// Agrees on stable messages by numbers alone, in the order of the view.
 pub const REFERENCE_DIGESTS: u8 = 2;
 

@@ -106,9 +106,9 @@ impl Gms {
         // those who stay, and that they may be missing has to be said.
         let ordered =
             cx.ask_above(&Query::Sequencer).is_some() && !view.contains(current.coordinator());
-        tag::repairs_tails(local)
+        tag::is_rgroups(local)
             && current.members.iter().any(|m| !view.contains(*m))
-            && current.members.iter().any(|m| stays(m) && (ordered || tag::repairs_tails(*m)))
+            && current.members.iter().any(|m| stays(m) && (ordered || tag::share_tails(local, *m)))
     }
 
     /// Takes an accepted view: installs it, now or when the tails are repaired. `from` announced it.

@@ -7,7 +7,7 @@ use super::decision::{self, Heard};
 use super::payload::{Cut, Holding, Report};
 use super::{MISSES_VIEW, PATIENCE, Step};
 use crate::wire::{Header, header::NakAckHeader};
-use crate::{Cx, Dir, Event, Uuid};
+use crate::{Cx, Dir, Event, Uuid, tag};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -39,13 +39,18 @@ impl ReliableMulticast {
             true => Heard::All,
             false => Heard::Some,
         };
+        let repairs = tag::repairs_tails(local);
         // What is decided here stands, whatever another part of a merge has decided.
         let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
             let others = about_it().filter_map(|(_, (_, r))| r.of(w.of));
             let holdings: Vec<&Holding> = core::iter::once(w).chain(others).collect();
-            Some((w.of, decision::cut(&holdings, heard(w.of))?))
+            let decide = if repairs { decision::cut } else { decision::comparison };
+            Some((w.of, decide(&holdings, heard(w.of))?))
         });
-        let cuts = cuts.collect();
+        let cuts: Vec<(Uuid, Cut)> = cuts.collect();
+        if !repairs {
+            return self.settle(&cuts, cx);
+        }
         let patience = run.synchrony.as_ref().map_or(PATIENCE, |s| s.patience);
         run.step = Step::Fetching { cuts, until: cx.now + patience, attempts: 0 };
         self.cut_survivors(cx);

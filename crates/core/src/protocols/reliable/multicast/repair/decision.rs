@@ -49,7 +49,23 @@ pub(super) fn cut(holdings: &[&Holding], heard: Heard) -> Option<Cut> {
     Some(Cut { upto, ahead, certain })
 }
 
+/// The decision of members that keep no copies: an earlier one, or what the first has delivered.
+/// It is certain if all have delivered the same.
+pub(super) fn comparison(holdings: &[&Holding], heard: Heard) -> Option<Cut> {
+    let first = holdings.first()?;
+    let own =
+        Cut { upto: first.delivered, ahead: first.ahead.clone(), certain: heard != Heard::Some };
+    let cut = holdings.iter().find_map(|h| h.cut.clone()).unwrap_or(own);
+    let same = holdings.iter().all(|h| h.cut.is_some() || h.has_delivered(&cut));
+    Some(Cut { certain: cut.certain && same, ..cut })
+}
+
 impl Holding {
+    /// Whether exactly the messages of `cut` were delivered.
+    pub(super) fn has_delivered(&self, cut: &Cut) -> bool {
+        self.delivered == cut.upto && self.ahead == cut.ahead
+    }
+
     /// How much further than to number `n` this member alone can bring others. Not at all if its window
     /// starts beyond `n`: it joined later, and has nothing of what was before. (A window also starts
     /// where everything before is stable, but then everybody has got that far.)

@@ -13,6 +13,9 @@
 //! the members that both have lost, and the one's decision is not the other's. A merged view brings
 //! the sides together; who comes from another one is not asked.
 //!
+//! Members that keep no copies (NAKACK4) run the same exchange, but only compare what they have
+//! delivered: the decision is certain if that is the same everywhere (decision 061).
+//!
 //! Every wait ends: after [`PATIENCE`] a silent decider is replaced by the next, a silent survivor
 //! decided without; after three times that long a member installs the view with what it has. Such
 //! decisions are marked ([`Cut::certain`]), and whoever acts on one says so
@@ -54,6 +57,9 @@ const MISSES_VIEW: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How many members may decide, one after the other.
 const DECIDERS: usize = 3;
+/// How long a member that keeps no copies remembers a decision. It has no stability to tell it
+/// that nobody will ask any more.
+const REMEMBERED: Duration = Duration::from_secs(60);
 /// How many views are remembered for which a decision holds.
 const MOST_VIEWS: usize = 64;
 
@@ -88,6 +94,7 @@ pub(super) struct Counters {
 struct Frozen {
     sender: Sender,
     cut: Option<Cut>,
+    since: Time,
 }
 
 /// A view waits for the decision.
@@ -241,7 +248,10 @@ impl ReliableMulticast {
         let Some(current) = cx.group().view.clone() else { return };
         let excluded = current.without(view);
         self.take_back(&view.members, cx);
-        let takes_part = |m: &Uuid| *m == local || tag::repairs_tails(*m);
+        if !tag::repairs_tails(local) {
+            self.repair.frozen.retain(|_, f| f.cut.is_none() || cx.now.since(f.since) < REMEMBERED);
+        }
+        let takes_part = |m: &Uuid| *m == local || tag::share_tails(local, *m);
         let stay = view.members.iter().copied().filter(|m| current.contains(*m));
         let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = stay.partition(takes_part);
         let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
@@ -263,7 +273,7 @@ impl ReliableMulticast {
         });
         for m in run.excluded.iter().chain(run.apart()) {
             if let Some(sender) = self.senders.remove(m) {
-                self.repair.frozen.insert(*m, Frozen { sender, cut: None });
+                self.repair.frozen.insert(*m, Frozen { sender, cut: None, since: cx.now });
             }
         }
         if patience.is_some() && view.is_merge() {
@@ -313,14 +323,20 @@ impl ReliableMulticast {
             let window = &mut frozen.sender.window;
             // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
             let ordered = matches!(cx.ask_above(&Query::Sequencer), Some(Answer::Members(m)) if m.contains(of));
-            if !cut.certain || (ordered && run.foreign) || window.holding(*of, None).exceeds(cut) {
+            let (own, repairs) = (window.holding(*of, None), tag::repairs_tails(cx.local()));
+            let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
+            if !cut.certain || (ordered && run.foreign) || differs {
                 match run.apart().contains(of) {
                     true => alike = false,
                     false => unknown.push(*of),
                 }
             }
             frozen.cut = Some(cut.clone());
-            self.counters.received += hand_up(*of, window, cut, cx);
+            match repairs {
+                true => self.counters.received += hand_up(*of, window, cut, cx),
+                // What waits behind a gap is of no use to anybody.
+                false => *window = super::Window::new(own.delivered, self.settings.limits),
+            }
         }
         // What another part of a merge has is never known; any other doubt is among the survivors.
         alike &= unknown.is_empty() || run.synchrony.is_none() || !run.parted.is_empty();

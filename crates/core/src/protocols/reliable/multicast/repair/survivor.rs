@@ -29,7 +29,7 @@ impl ReliableMulticast {
             if !payload::is_ours(m) {
                 return true;
             }
-            let is_party = self.repair.is_party(src, cx) && tag::repairs_tails(src);
+            let is_party = self.repair.is_party(src, cx) && tag::share_tails(cx.local(), src);
             match payload::read(m) {
                 Some(Arrived::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
                 _ if !is_party => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
@@ -129,6 +129,9 @@ impl ReliableMulticast {
             undecided.iter().filter_map(|w| Some((*w, decided(w)?))).collect();
         if cuts.len() < undecided.len() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
+        }
+        if !tag::repairs_tails(cx.local()) {
+            return self.settle(&commit.cuts, cx);
         }
         let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
         let complete = lacks.is_none();
