@@ -276,6 +276,9 @@ pub enum Query {
     Windows,
     /// Is a merge going on? (GMS)
     MergeRunning,
+    /// May other members have installed, at this time, a merged view that includes this member and
+    /// that it has not installed? (GMS; `Answer::Held`)
+    MergeImminent(crate::Time),
     /// Who is suspected, by whom and why? (failure detection)
     Suspects,
     /// Who holds back the purging of multicasts? (STABLE; only the coordinator knows)

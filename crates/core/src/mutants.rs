@@ -55,6 +55,8 @@ pub enum Mutant {
     SubsetIsMulticast,
     /// COUNTER carries out again what it is asked again.
     RequestsForgotten,
+    /// The first fragments of a message that straddles a merge are not sent again.
+    FragmentsNotRepeated,
     /// LOCK grants when the first member of a view has said what it holds.
     ClaimsNotAwaited,
     /// LOCK keeps what it holds when it can no longer trust its view to be the primary one.
@@ -67,7 +69,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 27] = [
+    pub const ALL: [Mutant; 28] = [
         Mutant::CreditsGrantedTwice,
         Mutant::WindowPurgedTooEarly,
         Mutant::ViewSkipped,
@@ -91,6 +93,7 @@ impl Mutant {
         Mutant::ErrorCountsAsValue,
         Mutant::SubsetIsMulticast,
         Mutant::RequestsForgotten,
+        Mutant::FragmentsNotRepeated,
         Mutant::ClaimsNotAwaited,
         Mutant::LockOutlivesLease,
         Mutant::AckCoversOnePath,
@@ -124,6 +127,7 @@ impl Mutant {
             Mutant::ErrorCountsAsValue => "error-counts-as-value",
             Mutant::SubsetIsMulticast => "subset-is-multicast",
             Mutant::RequestsForgotten => "requests-forgotten",
+            Mutant::FragmentsNotRepeated => "fragments-not-repeated",
             Mutant::ClaimsNotAwaited => "claims-not-awaited",
             Mutant::LockOutlivesLease => "lock-outlives-lease",
             Mutant::AckCoversOnePath => "ack-covers-one-path",

@@ -34,6 +34,10 @@ pub enum Event {
     /// A member was excluded, and whether all that survived it deliver the same of its last messages
     /// is not known: not all of them could be asked, or only JGroups members had some. Comes before
     /// the view without that member. Without this event they do deliver the same.
+    ///
+    /// With NAKACK4 (`udp-new`, `tcp-new`) the survivors cannot give each other messages. They compare
+    /// what they have delivered, and all of them get this event if it differs. In total order, the
+    /// messages of a removed sequencer include those that it ordered for other members.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

@@ -1,11 +1,15 @@
 //! Putting messages together. Memory grows with the bytes that arrive, never with what a header
 //! announces.
+//!
+//! A message whose first fragments were sent before this member joined or merged may never be
+//! completed. Its last fragment has the highest sequence number, so it is discarded once the
+//! reliable layer has delivered everything up to that fragment.
 
 use super::add;
-use crate::protocols::reliable::take_number;
+use crate::protocols::reliable::{sequence_number, take_number};
 use crate::wire::header::FragHeader;
-use crate::wire::{self, Body, Decode, Reader};
-use crate::{Consumed, DropReason, Message, Pool, Uuid};
+use crate::wire::{self, Body, Decode, Flags, Reader};
+use crate::{Consumed, DropReason, Message, Pool, Uuid, tag};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -13,6 +17,9 @@ use bytes::Bytes;
 
 /// More unfinished messages of one sender than this are refused: an honest sender has a few.
 const MAX_OPEN: usize = 1024;
+
+/// Out-of-band messages of all senders whose end is tracked at a time.
+const MAX_ENDING: usize = 1 << 16;
 
 /// Of unreliable messages fragments may never come: only so many of a sender are kept, the latest.
 const MAX_UNRELIABLE: usize = 16;
@@ -36,6 +43,18 @@ pub(super) enum Outcome {
 pub(super) struct Assembler {
     senders: BTreeMap<Uuid, Sender>,
     next_serial: u32,
+    /// Out-of-band messages whose last fragment has arrived, by sender and id. Earlier fragments,
+    /// or repeated ones, may still follow.
+    ending: BTreeMap<(Uuid, i64), LastFragment>,
+    /// Other members may have installed a merged view that this member has not.
+    pub(super) merge_imminent: bool,
+}
+
+/// The place of a message's last fragment in its sender's multicasts or unicasts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastFragment {
+    pub(super) multicast: bool,
+    pub(super) seqno: i64,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +93,8 @@ struct Assembly {
     /// Fragments above a gap.
     ahead: BTreeMap<i32, Bytes>,
     bytes_ahead: u64,
+    /// Its latest fragment may have been sent in a merged view that is not installed here yet.
+    precedes_merge: bool,
 }
 
 impl Assembler {
@@ -95,8 +116,13 @@ impl Assembler {
             return Outcome::Refused(DropReason::Malformed);
         };
         let sender = self.senders.entry(src).or_default();
+        let (in_order, is_last) = (arrives_in_order(src, &m), f.frag + 1 == f.total);
         if !sender.open.contains_key(&f.id) {
-            if m.has(wire::Flags::NO_RELIABILITY) {
+            if in_order && f.frag > 0 || self.ending.contains_key(&(src, f.id)) {
+                add(settled, receipt);
+                return Outcome::Refused(DropReason::Stale);
+            }
+            if m.has(Flags::NO_RELIABILITY) {
                 sender.make_room_for_unreliable(f.id, settled);
             }
             if sender.open.len() >= MAX_OPEN {
@@ -113,10 +139,23 @@ impl Assembler {
             add(settled, receipt);
             return Outcome::Refused(DropReason::Malformed);
         }
+        assembly.precedes_merge = self.merge_imminent;
         if assembly.has(f.frag) {
             add(settled, receipt);
             return Outcome::Refused(DropReason::Duplicate);
         }
+        if is_last && in_order && assembly.next < f.frag {
+            add(settled, receipt);
+            sender.discard(f.id, settled);
+            return Outcome::Refused(DropReason::Stale);
+        }
+        if let Some(seqno) = sequence_number(&m).filter(|_| is_last && m.has(Flags::OOB))
+            && self.ending.len() < MAX_ENDING
+        {
+            self.ending.insert((src, f.id), LastFragment { multicast: class.0, seqno });
+        }
+        // Repeated fragments bypass flow control; the last one has the flag that the sender gave.
+        let no_fc = m.flags & Flags::NO_FC;
         if f.frag == 0 {
             assembly.begins = m.numbered(src);
             let mut first = core::mem::take(&mut m.wire);
@@ -128,7 +167,7 @@ impl Assembler {
         }
         assembly.put(f.frag, if original.is_some() { Bytes::new() } else { part });
         if assembly.next < assembly.total {
-            if f.frag + 1 == f.total {
+            if is_last {
                 m.body = Body::Empty;
                 assembly.last = Some(Box::new(m.wire));
             }
@@ -143,6 +182,8 @@ impl Assembler {
         match assembly.finish(f.needs_deserialization, original) {
             Some(mut wire) => {
                 take_number(&mut wire, last.as_deref().unwrap_or(&m.wire));
+                let no_fc = last.map_or(no_fc, |last| last.flags & Flags::NO_FC);
+                wire.flags = (wire.flags - Flags::NO_FC) | no_fc;
                 // What the last fragment owes is owed by the whole.
                 let mut whole = Message::from(wire);
                 whole.receipt = m.receipt;
@@ -178,10 +219,35 @@ impl Assembler {
         self.senders.retain(|m, sender| {
             let kept = keep(*m);
             if !kept {
-                let turns = sender.turns.values_mut().flatten();
-                turns.flat_map(|t| t.held.drain(..)).for_each(|c| add(&mut settled, c));
+                sender.settle_turns(&mut settled);
             }
             kept
+        });
+        self.ending.retain(|(m, _), _| keep(*m));
+        settled
+    }
+
+    /// Forgets the unfinished messages of senders that a merge has `reunited` with this member,
+    /// except those that they may be sending in the merged view. Returns what is owed for them.
+    pub(super) fn merge(&mut self, reunited: impl Fn(Uuid) -> bool) -> Vec<Consumed> {
+        let mut settled = Vec::new();
+        for (_, sender) in self.senders.iter_mut().filter(|(m, _)| reunited(**m)) {
+            sender.settle_turns(&mut settled);
+            sender.open.retain(|_, assembly| core::mem::take(&mut assembly.precedes_merge));
+        }
+        settled
+    }
+
+    /// Discards the out-of-band messages that are still incomplete although everything up to their
+    /// last fragment has `arrived`. Returns what is owed for them.
+    pub(super) fn sweep(&mut self, arrived: impl Fn(Uuid, LastFragment) -> bool) -> Vec<Consumed> {
+        let mut settled = Vec::new();
+        self.ending.retain(|(src, id), last| {
+            let over = arrived(*src, *last);
+            if let Some(sender) = self.senders.get_mut(src).filter(|_| over) {
+                sender.discard(*id, &mut settled);
+            }
+            !over
         });
         settled
     }
@@ -212,13 +278,33 @@ impl Assembler {
     }
 }
 
+/// Whether the fragments of this message arrive in the order in which they were sent. A Java
+/// sender's forwards can overtake each other when the sequencer changes.
+fn arrives_in_order(src: Uuid, m: &Message) -> bool {
+    match m.ordered {
+        Some(_) => tag::is_rgroups(src),
+        None => !m.has(Flags::OOB) && sequence_number(m).is_some(),
+    }
+}
+
 impl Sender {
+    fn discard(&mut self, id: i64, settled: &mut Vec<Consumed>) {
+        if let Some(assembly) = self.open.remove(&id) {
+            self.remove_turn(assembly.class, assembly.serial, settled);
+        }
+    }
+
+    fn settle_turns(&mut self, settled: &mut Vec<Consumed>) {
+        let turns = core::mem::take(&mut self.turns).into_values().flatten();
+        turns.flat_map(|t| t.held).for_each(|c| add(settled, c));
+    }
+
     fn make_room_for_unreliable(&mut self, id: i64, settled: &mut Vec<Consumed>) {
         self.unreliable.retain(|id| self.open.contains_key(id));
         if self.unreliable.len() >= MAX_UNRELIABLE
-            && let Some(oldest) = self.unreliable.pop_front().and_then(|id| self.open.remove(&id))
+            && let Some(oldest) = self.unreliable.pop_front()
         {
-            self.remove_turn(oldest.class, oldest.serial, settled);
+            self.discard(oldest, settled);
         }
         self.unreliable.push_back(id);
     }
@@ -237,6 +323,7 @@ impl Sender {
                 whole: Vec::new(),
                 ahead: BTreeMap::new(),
                 bytes_ahead: 0,
+                precedes_merge: false,
             },
         );
         if pool != Pool::Exempt {

@@ -24,7 +24,7 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assemble::{Assembler, Outcome};
+use assemble::{Assembler, LastFragment, Outcome};
 
 crate::attributes! {
     /// Fragmentation (`FRAG2`).
@@ -67,6 +67,8 @@ impl Frag2 {
     fn absorb(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let (src, class) = (batch.src, (batch.multicast, batch.oob));
         let own = src == cx.local();
+        self.assembler.merge_imminent =
+            matches!(cx.ask_below(&Query::MergeImminent(cx.now)), Some(Answer::Held(true)));
         let mut out = Vec::with_capacity(batch.len());
         let mut settled: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
@@ -108,6 +110,7 @@ impl Protocol for Frag2 {
                 down: Traffic::Both,
                 events: true,
                 consumed: true,
+                end_turn: true,
                 ..Interests::default()
             },
             provides: &[Service::Fragmentation],
@@ -179,7 +182,8 @@ impl Protocol for Frag2 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let (Dir::Up, Event::View(view)) = (dir, ev) {
             let local = cx.local();
-            let settled = self.assembler.retain(|m| view.contains(m) && view.together(local, m));
+            let mut settled = self.assembler.retain(|m| view.contains(m));
+            settled.extend(self.assembler.merge(|m| view.reunites(local, m)));
             for c in settled {
                 cx.settle(c);
             }
@@ -188,6 +192,19 @@ impl Protocol for Frag2 {
             }
         }
         Flow::Pass
+    }
+
+    /// At the end of a turn, no fragment is on its way between the reliable layers and this one.
+    fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        let arrived = |of, LastFragment { multicast, seqno }| match cx
+            .ask_below(&Query::DeliveredUpTo { of, multicast })
+        {
+            Some(Answer::Number(delivered)) => delivered.wrapping_sub(seqno) >= 0,
+            _ => true,
+        };
+        for c in self.assembler.sweep(arrived) {
+            cx.settle(c);
+        }
     }
 
     fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {

@@ -514,6 +514,9 @@ impl Protocol for Gms {
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
         match q {
             Query::MergeRunning => Some(Answer::MergeRunning(self.merging.is_some())),
+            Query::MergeImminent(now) => Some(Answer::Held(
+                *now < self.merge_expected_until || self.waiting_merge().is_some(),
+            )),
             Query::HoldRoom { from, coming, coming_in_all } => {
                 Some(Answer::Bytes(self.held.room(*from, *coming, *coming_in_all)))
             }

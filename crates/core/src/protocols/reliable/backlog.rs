@@ -47,6 +47,12 @@ struct Line {
     reported_unowned: bool,
 }
 
+impl Line {
+    fn new(since: Time) -> Self {
+        Self { list: VecDeque::new(), since, reported_unowned: false }
+    }
+}
+
 #[derive(Debug)]
 struct Waiting {
     msg: Message,
@@ -125,11 +131,21 @@ impl Backlog {
         let msg = core::mem::take(msg);
         self.bytes += msg.length() as u64;
         self.messages += 1;
-        let new = || Line { list: VecDeque::new(), since: cx.now, reported_unowned: false };
-        let line = self.lines.entry(dest).or_insert_with(new);
+        let line = self.lines.entry(dest).or_insert_with(|| Line::new(cx.now));
         line.list.push_back(Waiting { msg, since: cx.now, reported: false });
         self.rearm(cx);
         Flow::Stop
+    }
+
+    /// Queues `messages`, in order, ahead of everything that waits for `dest`.
+    pub(super) fn prepend(&mut self, dest: Option<Uuid>, messages: Vec<Message>, cx: &mut Cx<'_>) {
+        for msg in messages.into_iter().rev() {
+            self.bytes += msg.length() as u64;
+            self.messages += 1;
+            let line = self.lines.entry(dest).or_insert_with(|| Line::new(cx.now));
+            line.list.push_front(Waiting { msg, since: cx.now, reported: false });
+        }
+        self.rearm(cx);
     }
 
     /// The first message for `dest`, if there is room for it.

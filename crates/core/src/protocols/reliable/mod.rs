@@ -9,6 +9,7 @@ mod parking;
 mod retransmit;
 mod slots;
 mod syncs;
+mod unfinished;
 mod unicast;
 mod window;
 

@@ -2,9 +2,9 @@
 //! message is in a window as a whole, and which numbers our own ones have. A message that was cut
 //! counts when all of its fragments do; only the first of them names the id.
 
-use crate::wire::header::{RsvpKind, UnicastHeader};
+use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};
 use crate::wire::{self, Flags, Header, ProtId};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// Cut messages of one sender that are here in part; beyond it the oldest is forgotten, and is
@@ -15,7 +15,7 @@ const MOST_OPEN: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     id: Option<i16>,
-    fragment: Option<(i64, i32)>,
+    fragment: Option<FragHeader>,
 }
 
 /// What `m` asks for, if anything.
@@ -28,7 +28,7 @@ pub(super) fn mark(m: &wire::Message) -> Option<Mark> {
         _ => None,
     };
     let fragment = match m.headers.get(ProtId::FRAG2) {
-        Some(Header::Frag(f)) => Some((f.id, f.total)),
+        Some(Header::Frag(f)) => Some(*f),
         _ => None,
     };
     (id.is_some() || fragment.is_some()).then_some(Mark { id, fragment })
@@ -42,18 +42,21 @@ pub(super) struct Arrivals {
 
 #[derive(Clone, Debug, Default)]
 struct Part {
-    here: i32,
+    /// A fragment can arrive twice, under different sequence numbers.
+    here: BTreeSet<i32>,
     id: Option<i16>,
 }
 
 impl Arrivals {
     /// The window took a message with this mark. The id, if all of the message is here.
     pub(super) fn note(&mut self, mark: Mark) -> Option<i16> {
-        let Some((fragment, total)) = mark.fragment else { return mark.id };
+        let Some(FragHeader { id: fragment, frag, total, .. }) = mark.fragment else {
+            return mark.id;
+        };
         let part = self.open.entry(fragment).or_default();
-        part.here += 1;
+        part.here.insert(frag);
         part.id = part.id.or(mark.id);
-        if part.here >= total {
+        if part.here.len() as i64 >= i64::from(total) {
             return self.open.remove(&fragment)?.id;
         }
         if self.open.len() > MOST_OPEN {
@@ -84,12 +87,12 @@ impl OwnSyncs {
         let Some(mark) = mark(m) else { return };
         if let Some(id) = mark.id {
             self.sent.insert(id, Numbers { first: seqno, last: seqno });
-            if let Some((fragment, total)) = mark.fragment {
+            if let Some(FragHeader { id: fragment, total, .. }) = mark.fragment {
                 self.cut.insert(fragment, (id, total - 1));
             }
             return;
         }
-        let Some((fragment, _)) = mark.fragment else { return };
+        let Some(FragHeader { id: fragment, .. }) = mark.fragment else { return };
         let Some((id, left)) = self.cut.get_mut(&fragment) else { return };
         if let Some(numbers) = self.sent.get_mut(id) {
             numbers.last = seqno;
@@ -132,7 +135,7 @@ pub(super) fn unicast_number(m: &wire::Message) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::wire::Body;
-    use crate::wire::header::{FragHeader, RsvpHeader};
+    use crate::wire::header::RsvpHeader;
 
     fn part(frag: i32, total: i32) -> wire::Message {
         let header =
@@ -151,7 +154,7 @@ mod tests {
     fn a_cut_message_has_arrived_when_its_last_missing_fragment_has() {
         let mut arrivals = Arrivals::default();
         let mut note = |frag| mark(&part(frag, 3)).and_then(|m| arrivals.note(m));
-        assert_eq!((note(2), note(0), note(1)), (None, None, Some(7)));
+        assert_eq!((note(2), note(0), note(0), note(1)), (None, None, None, Some(7)));
     }
 
     #[test]

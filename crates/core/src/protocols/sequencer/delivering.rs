@@ -5,6 +5,7 @@
 //! it is passed on as consumed of the sequencer.
 
 use super::Sequencer;
+use super::fragments::is_partial;
 use super::seen::Seen;
 use super::void::is_void;
 use crate::protocols::reliable::multicast_number;
@@ -314,7 +315,7 @@ impl Sequencer {
                 return settle(src, receipt, cx);
             }
         };
-        if !self.is_news(sender, seqno, flush_ack, cx) {
+        if !self.is_news(sender, seqno, flush_ack, is_partial(&m), cx) {
             return settle(src, receipt, cx);
         }
         m.ordered = ordered.map(Box::new);
@@ -329,6 +330,7 @@ impl Sequencer {
         sender: Uuid,
         seqno: i64,
         flush_ack: bool,
+        partial: bool,
         cx: &mut Cx<'_>,
     ) -> bool {
         self.counters.received_broadcasts += 1;
@@ -340,7 +342,12 @@ impl Sequencer {
             return false;
         }
         let awaited = returned.as_ref().is_none_or(|r| r.awaited);
-        if !awaited || !self.delivering.seen.note(sender, seqno) {
+        let seen = &mut self.delivering.seen;
+        let mut is_new = || match partial && tag::is_rgroups(sender) {
+            true => !seen.has(sender, seqno),
+            false => seen.note(sender, seqno),
+        };
+        if !awaited || !is_new() {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
             if self.delivering.reunited.contains(&sender) {
@@ -377,7 +384,7 @@ pub(super) fn origin(src: Uuid, m: &wire::Message) -> Option<(Uuid, i64)> {
 }
 
 /// The message that was forwarded, and who sent it.
-fn unwrap(m: &wire::Message) -> Option<(Uuid, wire::Message)> {
+pub(super) fn unwrap(m: &wire::Message) -> Option<(Uuid, wire::Message)> {
     let mut r = Reader::new(m.body.as_bytes()?.clone());
     let mut inner = wire::Message::decode(&mut r).ok()?;
     r.finish("ordered message").ok()?;

@@ -5,6 +5,7 @@
 //! again with the first of the list. The call of the application is answered when its message
 //! leaves for the first time.
 
+use super::fragments::is_partial;
 use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequencer, Waits};
 use crate::protocols::flow::fragment_of;
 use crate::queued::{Entry, Path};
@@ -22,6 +23,8 @@ pub(super) struct Own {
     /// remember it.
     last: i64,
     messages: VecDeque<Sent>,
+    /// The fragments that have come back of a message whose last fragment has not.
+    head: Vec<Sent>,
     /// So many of them have left.
     left: usize,
     /// Payload bytes of those that have not.
@@ -40,6 +43,8 @@ struct Sent {
     message: wire::Message,
     /// Who waits for it to leave.
     token: Option<SendToken>,
+    /// It has come back once, and is only sent again for members that lack it.
+    repeated: bool,
 }
 
 impl Sent {
@@ -133,6 +138,7 @@ impl Own {
             serial: msg.serial,
             message: msg.wire,
             token,
+            repeated: false,
         });
     }
 
@@ -192,10 +198,12 @@ impl Own {
             }
         }
         // Those before it left before it, and a sequencer keeps the order.
-        while self.left > 0 && self.messages.front().is_some_and(|s| s.seqno < seqno) {
-            self.messages.pop_front();
-            self.left -= 1;
-            out.passed_over += 1;
+        while let Some(first) = self.messages.front()
+            && first.seqno < seqno
+            && (self.left > 0 || first.repeated)
+        {
+            out.passed_over += u64::from(!first.repeated);
+            self.retire_first();
         }
         // What came to the former sequencer may come back when it waits for the next one.
         let Some(sent) = self.messages.front().filter(|s| s.seqno == seqno) else { return out };
@@ -208,15 +216,34 @@ impl Own {
         if self.messages.front().is_none_or(|s| s.seqno != seqno) {
             return false;
         }
-        let Some(sent) = self.messages.pop_front() else { return false };
+        if let Some(token) = self.retire_first() {
+            cx.resolve(token, Ok(()));
+        }
+        true
+    }
+
+    /// Removes the first message, which has been ordered. Returns its token if it still had one.
+    fn retire_first(&mut self) -> Option<SendToken> {
+        let mut sent = self.messages.pop_front()?;
         match self.left.checked_sub(1) {
             Some(left) => self.left = left,
             None => self.waiting_bytes -= sent.message.length() as u64,
         }
-        if let Some(token) = sent.token {
-            cx.resolve(token, Ok(()));
+        let token = sent.token.take();
+        match is_partial(&sent.message) {
+            true => self.head.push(Sent { repeated: true, ..sent }),
+            false => self.head.clear(),
         }
-        true
+        token
+    }
+
+    /// Goes back to the first fragment of a message that has come back in part. Call
+    /// [`Own::begin_anew`] next.
+    pub(super) fn rewind(&mut self) {
+        let unfinished = self.messages.front().and_then(|s| fragment_id(&s.message));
+        for sent in self.head.drain(..).rev().filter(|s| fragment_id(&s.message) == unfinished) {
+            self.messages.push_front(sent);
+        }
     }
 
     /// The sequencer is another one: everything leaves once more, or what has left is given up.
@@ -236,6 +263,7 @@ impl Own {
                 cx.resolve(token, Err(SendRefusal::Closed));
             }
         }
+        self.head.clear();
         (self.left, self.waiting_bytes) = (0, 0);
     }
 
@@ -357,15 +385,16 @@ impl Sequencer {
         acknowledged: bool,
         cx: &mut Cx<'_>,
     ) -> Returned {
+        let next = self.own.next().map(|s| s.seqno);
         let returned = self.own.returned(seqno, acknowledged, self.config.threshold);
         self.counters.passed_over += returned.passed_over;
+        let awaited = self.own.take(seqno, cx);
         if let Some(line) = self.in_line.as_mut().filter(|l| matches!(l.what, Waits::Own))
-            && self.own.left == 0
-            && self.own.messages.front().is_some_and(|s| s.seqno == seqno)
+            && self.own.next().map(|s| s.seqno) != next
         {
             line.what = Waits::Nothing;
         }
-        Returned { awaited: self.own.take(seqno, cx), ..returned }
+        Returned { awaited, ..returned }
     }
 
     /// Takes a call's message back while it waits here.

@@ -17,6 +17,7 @@
 
 mod delivering;
 mod forwarding;
+mod fragments;
 mod ordering;
 mod rows;
 mod seen;
@@ -25,6 +26,7 @@ mod tests;
 mod uniform;
 mod void;
 
+pub(crate) use fragments::ordered_fragment;
 pub(crate) use void::void_if_relieved;
 
 use crate::event::{Rest, Room};
@@ -243,6 +245,12 @@ impl Sequencer {
             let kept = kept && !cx.mutant(crate::mutants::Mutant::ForwardedOnce);
             let announced = view.reunites(local, next) && tag::is_rgroups(next);
             let announced = announced.then(|| ordering::view_number(view));
+            let rewinds = kept;
+            #[cfg(feature = "mutants")]
+            let rewinds = rewinds && !cx.mutant(crate::mutants::Mutant::FragmentsNotRepeated);
+            if rewinds {
+                self.own.rewind();
+            }
             self.own.begin_anew(kept, Pace::towards(next), announced);
             cx.disarm(REPEAT);
             if next == local {

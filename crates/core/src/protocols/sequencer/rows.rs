@@ -87,7 +87,7 @@ impl Sequencer {
             };
             let (receipt, wrapping) =
                 (row.account.receipt(&payload), (payload.len() - inner.len()) as u32);
-            let news = self.is_news(sender, seqno, false, cx);
+            let news = self.is_news(sender, seqno, false, false, cx);
             let continues = |r: &Row| {
                 (r.src, r.account.wrapping) == (sender, wrapping)
                     && r.own_span().is_some_and(|(_, last)| last.wrapping_add(1) == seqno)

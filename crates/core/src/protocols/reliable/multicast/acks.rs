@@ -28,7 +28,7 @@ pub(super) struct Acks {
     table: BTreeMap<Uuid, i64>,
     /// The same of ourselves: we get our own messages too.
     own: Intake,
-    backlog: Backlog,
+    pub(super) backlog: Backlog,
     /// All members acknowledge by bytes too.
     counts_bytes: bool,
     /// No flow control above sees to consumption.

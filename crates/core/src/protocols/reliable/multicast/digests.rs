@@ -92,8 +92,24 @@ impl ReliableMulticast {
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
+        self.unfinished.enter(v, cx.local());
+        if v.is_merge() {
+            self.repeat_unfinished(cx);
+        }
         self.watch_own_window(cx);
         self.expect_acks(v, cx);
+    }
+
+    /// Sends the first fragments of unfinished messages again, ahead of the remaining ones.
+    fn repeat_unfinished(&mut self, cx: &mut Cx<'_>) {
+        let fragments = self.unfinished.repeat(cx);
+        if let Some(acks) = &mut self.acks {
+            return acks.backlog.prepend(None, fragments, cx);
+        }
+        for mut fragment in fragments {
+            self.number(&mut fragment, cx);
+            cx.send_down(fragment);
+        }
     }
 
     /// The join is complete: what came early is received now, through the usual path.

@@ -27,6 +27,7 @@ use super::intake::Intake;
 use super::parking::Parking;
 use super::retransmit::{self, EARLY, Schedule, Served, TICK};
 use super::syncs::{Arrivals, OwnSyncs};
+use super::unfinished::Unfinished;
 use super::window::Window;
 use crate::event::WindowKind;
 use crate::wire::{Flags, Header, Hints, ProtId, header::NakAckHeader};
@@ -51,6 +52,7 @@ pub struct ReliableMulticast {
     own: Own,
     /// Our own messages that wait for acknowledgements.
     syncs: OwnSyncs,
+    unfinished: Unfinished,
     /// Acknowledgements, in the dialect that has them.
     acks: Option<Acks>,
     senders: BTreeMap<Uuid, Sender>,
@@ -119,6 +121,7 @@ impl ReliableMulticast {
             },
             own: Own::default(),
             syncs: OwnSyncs::default(),
+            unfinished: Unfinished::default(),
             senders: BTreeMap::new(),
             phase: Phase::Joining(Early::default()),
             heard: Heard::default(),
@@ -146,6 +149,7 @@ impl ReliableMulticast {
     /// Gives a multicast its number and keeps a copy.
     fn number(&mut self, msg: &mut Message, cx: &mut Cx<'_>) {
         let id = self.settings.id;
+        self.unfinished.note(msg, cx.local());
         let seqno = self.own.window.append(&mut msg.wire, |n, m| {
             m.headers.put(id, Header::NakAck(NakAckHeader::Msg(n)));
         });

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct Bounds {
     capacity: Capacity,
-    backlog: Backlog,
+    pub(super) backlog: Backlog,
     /// Our own messages to ourselves.
     own: Intake,
     /// No flow control above sees to consumption.

@@ -291,6 +291,7 @@ impl Protocol for ReliableUnicast {
             (Dir::Down, Event::View(v)) => {
                 self.install(v, cx.now);
                 self.bound_by(v, cx);
+                self.repeat_unfinished(v, cx);
             }
             (Dir::Down, Event::Confirm(Some(peer))) => self.ask_to_confirm(*peer, cx),
             (Dir::Down, other) => self.hear_of_bounds(other, cx),

@@ -4,12 +4,13 @@
 
 use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
+use super::super::unfinished::Unfinished;
 use super::super::window::Window;
 use super::probe::Probe;
 use super::{PROBE, ReliableUnicast, Standing};
 use crate::event::Rest;
 use crate::wire::{Flags, Header, ProtId, SeqnoList, header::UnicastHeader};
-use crate::{Cx, Dir, DropReason, Duration, Event, Group, Message, Time, Trace, Uuid, tag};
+use crate::{Cx, Dir, DropReason, Duration, Event, Group, Message, Time, Trace, Uuid, View, tag};
 use alloc::vec::Vec;
 
 /// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.
@@ -25,6 +26,7 @@ pub(super) struct SendConnection {
     conn_id: i16,
     /// Our messages that wait for acknowledgements; only of peers that may have no RSVP.
     syncs: OwnSyncs,
+    pub(super) unfinished: Unfinished,
     /// The newest stamp seen; 0: none.
     stamp: i32,
     /// Since when the oldest unacknowledged message has been that.
@@ -45,6 +47,7 @@ impl SendConnection {
             standing: Standing::Open,
             conn_id,
             syncs: OwnSyncs::default(),
+            unfinished: Unfinished::default(),
             stamp: 0,
             stuck_since: now,
             used_at: now,
@@ -89,6 +92,30 @@ impl SendConnection {
 }
 
 impl ReliableUnicast {
+    /// Sends the first fragments of unfinished messages again to the peers that `view` reunites
+    /// with this member. A message to a peer that has left is abandoned.
+    pub(super) fn repeat_unfinished(&mut self, view: &View, cx: &mut Cx<'_>) {
+        let mut repeated = Vec::new();
+        for (peer, conn) in &mut self.sends {
+            if !view.contains(*peer) {
+                conn.unfinished = Unfinished::default();
+            } else if view.reunites(cx.local(), *peer) {
+                repeated.push((*peer, conn.unfinished.repeat(cx)));
+            }
+        }
+        for (peer, fragments) in repeated {
+            if let Some(bounds) = &mut self.bounds {
+                bounds.backlog.prepend(Some(peer), fragments, cx);
+                self.pump(peer, cx);
+                continue;
+            }
+            for mut fragment in fragments {
+                self.number(peer, &mut fragment, cx);
+                cx.send_down(fragment);
+            }
+        }
+    }
+
     /// Gives a message to `peer` its number and keeps a copy.
     pub(super) fn number(&mut self, peer: Uuid, msg: &mut Message, cx: &mut Cx<'_>) {
         let (id, next_conn_id) = (self.settings.id, &mut self.next_conn_id);
@@ -102,6 +129,7 @@ impl ReliableUnicast {
         }
         conn.used_at = cx.now;
         conn.standing = Standing::Open;
+        conn.unfinished.note(msg, cx.local());
         let conn_id = conn.conn_id;
         let seqno = conn.window.append(&mut msg.wire, |seqno, m| {
             let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };

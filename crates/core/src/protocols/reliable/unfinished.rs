@@ -1,0 +1,72 @@
+//! Fragments that are sent again after a merge, so that their message arrives whole (decision 060).
+//!
+//! The rest of a fragmented message can wait for credit or for a window while a merge happens.
+//! Members that the merge brings back never received its first fragments, or discarded them when
+//! they excluded the sender. The reliable layers therefore keep a message's fragments until its last
+//! one has a sequence number, and after a merge send them again ahead of the rest.
+
+use crate::protocols::sequencer::ordered_fragment;
+use crate::wire::header::FragHeader;
+use crate::wire::{self, Flags, Header, ProtId};
+use crate::{Cx, Message, Uuid, View};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// The messages to one destination whose last fragment has not been sent.
+#[derive(Debug, Default)]
+pub(super) struct Unfinished {
+    /// By author and message id. Only a sequencer sends messages of other authors.
+    messages: BTreeMap<(Uuid, i64), Head>,
+}
+
+/// The fragments that have been sent. They share the buffer of those that have not.
+#[derive(Debug, Default)]
+struct Head {
+    /// This member sent them as the sequencer.
+    ordered: bool,
+    fragments: BTreeMap<i32, wire::Message>,
+}
+
+impl Unfinished {
+    /// Records a message that is about to get a sequence number.
+    pub(super) fn note(&mut self, m: &wire::Message, local: Uuid) {
+        let ordered = m.is_multicast() && m.headers.get(ProtId::SEQUENCER).is_some();
+        let fragment = match m.headers.get(ProtId::FRAG2) {
+            _ if ordered => ordered_fragment(local, m),
+            Some(Header::Frag(f)) => Some((local, *f)),
+            _ => None,
+        };
+        let Some((author, FragHeader { id, frag, total, .. })) = fragment else { return };
+        if frag >= total.saturating_sub(1) {
+            self.messages.remove(&(author, id));
+            return;
+        }
+        // A sequencer orders one author's messages one after the other.
+        self.messages
+            .retain(|key, head| !(ordered && head.ordered && key.0 == author) || key.1 == id);
+        let head = self.messages.entry((author, id)).or_default();
+        head.ordered |= ordered;
+        head.fragments.insert(frag, m.clone());
+    }
+
+    /// Forgets ordered messages that this member will not finish in `view`. Their authors forward
+    /// them again from the first fragment.
+    pub(super) fn enter(&mut self, view: &View, local: Uuid) {
+        self.messages.retain(|(author, _), head| {
+            let stays = view.contains(*author) && view.together(local, *author);
+            !head.ordered || view.coordinator() == local && stays
+        });
+    }
+
+    /// The fragments to send again, in order. They bypass flow control, which has already admitted
+    /// the fragments that must follow them.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
+    pub(super) fn repeat(&self, cx: &Cx<'_>) -> Vec<Message> {
+        #[cfg(feature = "mutants")]
+        if cx.mutant(crate::mutants::Mutant::FragmentsNotRepeated) {
+            return Vec::new();
+        }
+        let fragments = self.messages.values().flat_map(|head| head.fragments.values());
+        fragments.map(|m| m.clone().with_flags(Flags::NO_FC).into()).collect()
+    }
+}

@@ -1,0 +1,37 @@
+//! Fragments in the ordered stream.
+//!
+//! A fragmented message counts as ordered only with its last fragment. The earlier ones may be
+//! ordered again after a merge or a change of sequencer, and FRAG2 discards those that it has.
+
+use super::delivering::unwrap;
+use super::void::is_void;
+use crate::Uuid;
+use crate::wire::header::{FragHeader, SequencerKind};
+use crate::wire::{self, Header, ProtId};
+
+fn header(m: &wire::Message) -> Option<FragHeader> {
+    match m.headers.get(ProtId::FRAG2)? {
+        Header::Frag(f) => Some(*f),
+        _ => None,
+    }
+}
+
+/// Whether `m` is a fragment that further fragments follow.
+pub(super) fn is_partial(m: &wire::Message) -> bool {
+    header(m).is_some_and(|f| f.frag < f.total.saturating_sub(1))
+}
+
+/// The author and the fragment header of a multicast that `sequencer` has ordered, if it carries a
+/// fragment.
+pub(crate) fn ordered_fragment(sequencer: Uuid, m: &wire::Message) -> Option<(Uuid, FragHeader)> {
+    let Header::Sequencer(h) = m.headers.get(ProtId::SEQUENCER)? else { return None };
+    match header(m) {
+        _ if is_void(m) => None,
+        Some(f) => Some((sequencer, f)),
+        None if h.kind == SequencerKind::WrappedBcast => {
+            let (author, inner) = unwrap(m)?;
+            Some((author, header(&inner)?))
+        }
+        None => None,
+    }
+}
