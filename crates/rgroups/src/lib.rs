@@ -28,12 +28,17 @@
 //!
 //! # What to know
 //!
+//! - [`docs/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/guarantees.md) lists
+//!   every guarantee per stack, with its limits and the [`Event`] that signals each. In particular,
+//!   messages are not replayed after a partition, and locks, counters and leaders are only safe with
+//!   PRIMARY in the stack.
 //! - [`Channel::send`] resolves when flow control has *accepted* the message;
-//!   [`Channel::send_and_wait`] when others have *received* it.
+//!   [`Channel::send_and_wait`] reports which members have *received* it.
 //! - [`Events`] must be read: unread messages are not given back to senders as credit. That is what
 //!   bounds memory everywhere without losing anything. A program may send from the loop in which it
 //!   reads.
-//! - Views and messages come in one stream: a view is seen before the messages that were sent in it.
+//! - Views and messages come in one stream. A message is delivered only while its sender is in the
+//!   receiver's view. Delivery in the view in which it was sent requires view synchrony.
 //! - The types work on any async executor; no runtime is needed. Every member has a thread of its
 //!   own, so a stalled application never delays heartbeats. Without a thread:
 //!   [`ChannelBuilder::connect_pumped`].

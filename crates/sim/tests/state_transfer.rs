@@ -2,9 +2,12 @@
 
 mod state_common;
 
+use rgroups_core::SendResult;
 use rgroups_core::app::{StateEnd, StateOutcome};
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_sim::cluster::{Appetite, Cluster, Provision, StateEnded};
+use rgroups_core::rpc::{Status, Wait};
+use rgroups_sim::cluster::{Appetite, Cluster, Handling, Provision, StateEnded};
+use rgroups_sim::history::What;
 use rgroups_sim::network::Link;
 use state_common::{SECOND, all_know_the_same, ends, id, ms, plan, traffic};
 
@@ -206,4 +209,24 @@ mod mutant {
         let seed = caught.expect("it is noticed");
         assert!(is_given_an_exact_state(seed, None), "seed {seed} is right without it");
     }
+}
+
+#[test]
+fn a_held_back_view_does_not_end_a_call_to_a_member_that_joined_after_it() {
+    let mut c = cluster(1, &["A", "B", "C"], Link::lan());
+    c.provide_state("A", Provision::Silent);
+    c.fetch_state("B", Some("A"), 10 * SECOND);
+    c.run_for(SECOND);
+    c.leave("C");
+    c.run_for(2 * SECOND);
+    c.start("D");
+    c.run_for(4 * SECOND);
+    c.handle("D", Handling::Hangs);
+    c.call("B", Some(&["D"]), Wait::All, 10 * SECOND);
+    c.run_for(11 * SECOND);
+    let status = c.history().facts.iter().find_map(|f| match &f.what {
+        What::CallEnded(_, SendResult::Called(outcome)) => Some(&outcome.rows[0].status),
+        _ => None,
+    });
+    assert_eq!(status, Some(&Status::TimedOut { sent: true }));
 }

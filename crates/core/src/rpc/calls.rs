@@ -13,7 +13,7 @@ use super::{
 use crate::mutants::Mutant;
 use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
 use crate::wire::{self, Address, Body, Flags, Header, Hints, ProtId};
-use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, View, tag};
+use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, View, ViewId, tag};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -52,6 +52,8 @@ struct Pending {
     filter: Option<Filter>,
     form: Form,
     targets: Vec<Target>,
+    /// The view from which the targets were taken.
+    view: Option<ViewId>,
     /// Requests that flow control has neither admitted nor refused.
     unadmitted: usize,
 }
@@ -101,8 +103,8 @@ impl Calls {
         let open: Few = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
         let named = targets.len();
         let Call { op, wait, .. } = call;
-        let pending =
-            Pending { token, op, wait, filter: call.filter.clone(), form, targets, unadmitted: 0 };
+        let (filter, view) = (call.filter.clone(), cx.group().view.as_ref().map(|v| v.id));
+        let pending = Pending { token, op, wait, filter, form, targets, view, unadmitted: 0 };
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
         let requests = self.requests(id, &call, form, &open, named, cx);
@@ -272,7 +274,9 @@ impl Calls {
         let stays = |m: Uuid| stays(m) || (merged && view.contains(m));
         let ids: Vec<i64> = self.pending.keys().copied().collect();
         for id in ids {
-            let Some(pending) = self.pending.get_mut(&id) else { continue };
+            // A view that a state transfer held back may be older than the call.
+            let is_news = |p: &&mut Pending| p.view.is_none_or(|v| v.id < view.id.id);
+            let Some(pending) = self.pending.get_mut(&id).filter(is_news) else { continue };
             for t in pending.targets.iter_mut().filter(|t| t.is_open() && !stays(t.member)) {
                 t.state = State::Decided(Status::Left);
             }

@@ -1,7 +1,7 @@
 //! H: synchronous sends end in time, say who has what, and it is true.
 
 use super::bounds::Bounds;
-use super::faults::{Faults, Kind, is_within};
+use super::faults::{Faults, is_within};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
@@ -38,11 +38,6 @@ impl Call<'_> {
     }
 }
 
-/// By how much a call may be late: clocks of nodes run up to a fiftieth too slowly.
-fn allowed(timeout: Duration) -> Duration {
-    timeout + timeout / 40 + Duration::from_millis(10)
-}
-
 /// Checks H1 to H3, and H4 where the conditions have times.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
@@ -60,6 +55,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     }
     for call in calls(h) {
         found.extend(is_true(h, &call, &taken));
+        tally::checked("H3", 1);
         found.extend(names_the_right_ones(h, &call, arrived.get(&call.message).copied()));
     }
     found
@@ -154,16 +150,8 @@ fn in_time(h: &History, wait: &Wait, faults: &Faults) -> Option<Violation> {
         (Some(i), _) | (None, Some(i)) => h.facts[i].at,
         (None, None) => h.facts.last()?.at,
     };
-    // Who does not run cannot return either.
-    let stopped = faults.spans().iter().any(|s| {
-        matches!(s.kind, Kind::Frozen | Kind::Slow)
-            && s.of == Some(wait.sender)
-            && s.from <= ended
-            && s.to >= began
-    });
-    let late = ended.since(began) > allowed(timeout);
-    let text = || "returned after its time".into();
-    (late && !stopped).then(|| violation(h, (wait.message, wait.sender), "H1", text()))
+    let late = faults.is_late(h, "H1", wait.sender, began..ended, timeout);
+    late.then(|| violation(h, (wait.message, wait.sender), "H1", "returned after its time".into()))
 }
 
 /// What H4 counts with.
@@ -205,7 +193,7 @@ fn outlasts_all(
     let deadline = limits.faults.deadline(since.max(limits.calm), None, allowed);
     let gone = h.end_of(wait.sender).is_some_and(|i| h.facts[i].at <= deadline);
     let ended = wait.ended.is_some_and(|i| h.facts[i].at <= deadline);
-    if gone || ended || !is_within(h, deadline) {
+    if !ended && (gone || !is_within(h, deadline)) || !tally::violates("H4", ended, None) {
         return None;
     }
     broken(format!("has nobody to wait for since {since} and has not ended at {deadline}"))
