@@ -5,12 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Scenarios that still fail, with the invariants that they violate. Remove a line with its fix.
-const KNOWN_FAILING: &[(&str, &str)] = &[
-    ("sequencer-gap-without-copies", "C3 C5"),
-    ("sequencer-star-undelivered", "C5 C7"),
-    ("state-exceeds-window-bytes", "F1"),
-    ("state-misses-dead-sender", "I2"),
-];
+const KNOWN_FAILING: &[(&str, &str)] = &[("state-exceeds-window-bytes", "F1")];
 
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {
