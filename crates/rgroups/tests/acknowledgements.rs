@@ -184,3 +184,33 @@ fn no_fc_messages_slow_their_sender_instead_of_being_dropped() {
         drop(sender.join().expect("the sender ends"));
     }
 }
+
+/// The driver submits about 1 MB in each turn, so most of these are still in its queue when the
+/// flush asks the member what it has sent.
+#[test]
+fn a_flush_covers_messages_that_the_driver_has_not_submitted_yet() {
+    const COUNT: u32 = 3_800;
+    let config = config(Kind::InProcess);
+    let Member { ch: a, events } = join(&config, "A");
+    drop(events);
+    let (mut pump, events) =
+        Channel::builder(config).name("B").connect_pumped("test").expect("prepared");
+    drop(events);
+    let b = loop {
+        pump.pump(Duration::from_millis(5));
+        if let Some(ch) = pump.channel().filter(|ch| a.view().contains(ch.address())) {
+            break ch;
+        }
+    };
+    for n in 0..COUNT {
+        b.try_send(Message::multicast(numbered(n, 1_000))).expect("there is credit");
+    }
+    let flusher = thread::spawn(move || (flush(&a), a.stats().msgs_received));
+    while !flusher.is_finished() {
+        thread::sleep(Duration::from_millis(200));
+        pump.pump(Duration::ZERO);
+    }
+    let (outcome, received) = flusher.join().expect("the flush ends");
+    assert!(outcome.is_success());
+    assert_eq!(received, u64::from(COUNT));
+}

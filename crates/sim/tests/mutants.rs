@@ -145,6 +145,17 @@ fn what_a_dead_sequencer_took_along_is_noticed() {
 }
 
 #[test]
+fn an_acknowledgement_that_covers_only_one_path_is_noticed() {
+    let task = Task { order: true, sends: true, ..Task::new(Profile::Lossy, 5) };
+    assert!(caught_in(Mutant::AckCoversOnePath, task));
+}
+
+#[test]
+fn a_last_multicast_that_is_not_confirmed_is_noticed() {
+    assert!(caught(Mutant::TailNotConfirmed, Profile::Burst));
+}
+
+#[test]
 fn as_many_orders_as_members_are_noticed() {
     let task = Task { order: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::EverybodyOrders, task));

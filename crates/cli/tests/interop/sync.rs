@@ -2,7 +2,7 @@
 
 use crate::peer::Peer;
 use crate::world::World;
-use rgroups::{Config, Message, Sync, SyncEnd, SyncLevel, blocking};
+use rgroups::{Config, Flags, Message, Sync, SyncEnd, SyncLevel, blocking};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -49,7 +49,11 @@ fn a_java_sender_times_out_when_one_of_ours_is_stopped() {
 
 /// A member of ours in this process, in the group of `java`.
 fn ours(world: &World, java: &Peer) -> blocking::Channel {
-    let config = Config::udp()
+    ours_with(Config::udp(), world, java)
+}
+
+fn ours_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
+    let config = config
         .set("UDP", "bind_addr", "127.0.0.1")
         .and_then(|c| c.set("UDP", "mcast_port", &world.port.to_string()))
         .and_then(|c| c.set("STABLE", "desired_avg_gossip", "1s"))
@@ -111,4 +115,19 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
     let sync = Sync { level: SyncLevel::OnContiguous, timeout: Some(SECOND * 30), to: None };
     let outcome = channel.send_and_wait(to_java, sync).expect("the channel is open");
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
+}
+
+/// Once a sender has used both streams, its synchronous multicasts carry an extra header.
+#[test]
+fn a_java_member_ignores_stream_positions_under_total_order() {
+    let Some(world) = World::new("udp") else { return };
+    let java = world.java_with("J", &format!("<SEQUENCER/>{RSVP}"), "50s");
+    java.hears("^joined");
+    let channel = ours_with(Config::udp().with_total_order().expect("valid"), &world, &java);
+    for (text, flags) in [("unordered", Flags::OOB), ("ordered", Flags::empty())] {
+        let sync = Sync { timeout: Some(SECOND * 30), ..Sync::default() };
+        let outcome = channel.send_and_wait(Message::multicast(text).with_flags(flags), sync);
+        assert!(outcome.expect("the channel is open").is_success());
+        java.hears(&format!("^multicast R {text}"));
+    }
 }
