@@ -185,6 +185,12 @@ pub enum What {
     Sent(MessageId),
     /// The call ended.
     Resolved(MessageId, SendResult),
+    /// The application called `flush` with this timeout.
+    Flushes(OpId, Option<Duration>),
+    /// That flush ended.
+    Flushed(OpId, SendResult),
+    /// From now on the application fails to process what it consumes (`true`), or succeeds again.
+    Failing(bool),
     /// The message waits for credit from these.
     Blocked(Option<MessageId>, Vec<Uuid>),
     /// A message was delivered.

@@ -90,6 +90,10 @@ fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
         What::View(v) => write!(w, "view {}", view(v, h)),
         What::Sent(m) => write!(w, "sends {}", message(*m, h)),
         What::Resolved(m, how) => write!(w, "#{} {}", m.0, result(how, h)),
+        What::Flushes(op, _) => write!(w, "starts flush {}", op.0 as u32),
+        What::Flushed(op, how) => write!(w, "flush {} {}", op.0 as u32, result(how, h)),
+        What::Failing(true) => write!(w, "fails to process messages"),
+        What::Failing(false) => write!(w, "processes messages again"),
         What::Blocked(m, by) => match m {
             Some(m) => write!(w, "#{} blocked by {}", m.0, names(by, h)),
             None => write!(w, "blocked by {}", names(by, h)),

@@ -152,6 +152,9 @@ impl Cluster {
         if let Some(member) = self.members.iter_mut().find(|m| m.name == name) {
             member.failing = failing;
         }
+        if let Some(life) = self.life(name) {
+            self.record(Some(life), What::Failing(failing));
+        }
     }
 
     /// Asks the node to leave in order.

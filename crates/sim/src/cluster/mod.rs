@@ -14,6 +14,7 @@ mod calls;
 mod copies;
 mod counting;
 mod faults;
+mod flushes;
 mod maps;
 mod member;
 mod objects;
@@ -206,6 +207,8 @@ pub struct Cluster {
     padding: usize,
     /// Calls for states so far.
     fetches: u64,
+    /// Flushes so far.
+    flushes: u64,
     /// Uses of objects that members share.
     uses: u64,
     /// For how long locks that are asked for will be held.
@@ -243,6 +246,7 @@ impl Cluster {
             busy: 0,
             padding: 0,
             fetches: 0,
+            flushes: 0,
             uses: 0,
             holds: BTreeMap::new(),
             settings,

@@ -189,6 +189,9 @@ impl Cluster {
                 self.used(life, op, result);
                 return None;
             }
+            AppEvent::Resolved { op, result } if super::flushes::is_flush(op) => {
+                What::Flushed(op, result)
+            }
             AppEvent::LockLost { hold, why } => What::LockLost(hold, why),
             AppEvent::Resolved { op, result } if is_call(op) => {
                 self.call_ended(life, op, result);

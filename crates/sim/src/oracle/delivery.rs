@@ -32,6 +32,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let promises = Promises::new(h, &lives, &accepted, c);
     found.extend(lives.iter().flat_map(|course| no_gap(h, course, &promises)));
     found.extend(promises.check(c));
+    found.extend(super::coverage::check(h, &promises));
     found
 }
 

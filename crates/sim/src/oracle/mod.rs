@@ -10,6 +10,7 @@ pub mod bounds;
 pub mod calls;
 pub mod convergence;
 pub mod counters;
+mod coverage;
 pub mod credits;
 pub mod delivery;
 mod exclusions;

@@ -240,7 +240,7 @@ impl<'a> Promises<'a> {
     }
 
     /// The members that a reliable message was for: those in the sender's view when it was accepted.
-    fn addressees(&self, m: MessageId, accepted: usize) -> impl Iterator<Item = Life> {
+    pub(super) fn addressees(&self, m: MessageId, accepted: usize) -> impl Iterator<Item = Life> {
         let sent = self.h.message(m);
         let sender = &self.lives[sent.sender.0];
         let view = sender.view_at(accepted).filter(|_| sent.reliable);
@@ -257,7 +257,7 @@ impl<'a> Promises<'a> {
     }
 
     /// Whether `to` had `m` before position `end`.
-    fn has(&self, to: Life, m: MessageId, end: usize) -> bool {
+    pub(super) fn has(&self, to: Life, m: MessageId, end: usize) -> bool {
         self.delivered.get(&(to, m)).is_some_and(|at| *at < end)
             || self.transfers.covers(to, m, end)
     }

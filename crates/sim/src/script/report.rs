@@ -58,6 +58,9 @@ fn is_significant(f: &Fact) -> bool {
         | What::Calls(_)
         | What::Map(_)
         | What::NotUniform
+        | What::Flushes(..)
+        | What::Flushed(..)
+        | What::Failing(_)
         | What::Uses(_)
         | What::FetchesState(..)
         | What::StateTaken(_)

@@ -29,6 +29,8 @@ impl Action {
             | Action::Reset(n)
             | Action::Strangers(n, _)
             | Action::Send(n, _)
+            | Action::Flush(n, _)
+            | Action::Fail(n, _)
             | Action::Call(n, _)
             | Action::Count(n, ..)
             | Action::Change(n, ..)
@@ -63,6 +65,9 @@ impl fmt::Display for Action {
             Action::Reset(n) => write!(f, "reset {n}"),
             Action::Strangers(n, times) => write!(f, "garbage {n} {times}"),
             Action::Send(from, m) => write_send(f, from, m),
+            Action::Flush(n, None) => write!(f, "flush {n}"),
+            Action::Flush(n, Some(timeout)) => write!(f, "flush {n} within {}", Seconds(*timeout)),
+            Action::Fail(n, on) => write!(f, "fail {n} {}", if *on { "on" } else { "off" }),
             Action::Call(from, call) => write_call(f, from, call),
             Action::Lock(n, lock, within, hold) => {
                 write!(f, "lock {n} {lock} within {} for {}", Seconds(*within), Seconds(*hold))

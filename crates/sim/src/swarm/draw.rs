@@ -68,6 +68,10 @@ pub enum Action {
     Strangers(String, u32),
     /// Send a message.
     Send(String, Outgoing),
+    /// Call `flush`, with or without a timeout.
+    Flush(String, Option<Duration>),
+    /// Make its application fail to process messages (`true`), or succeed again.
+    Fail(String, bool),
     /// Call methods of others.
     Call(String, Outcall),
     /// Do something with a counter, in so much time.
@@ -187,6 +191,10 @@ impl Configuration {
         if task.payloads {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_000b);
             largest = largest.max(draw.payloads(tuning.frag_size));
+        }
+        if task.sends {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0020);
+            draw.flushes_and_failures();
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);
@@ -322,6 +330,25 @@ impl Draw {
             let some = self.rng.duration(Duration::from_millis(1), most);
             let timeout = self.rng.chance(0.7).then_some(some);
             message.sync = Some(Sync { level, timeout, to: None });
+        }
+    }
+
+    /// Flushes that closely follow sends, and periods in which an application fails.
+    fn flushes_and_failures(&mut self) {
+        let sends = self.schedule.iter().filter(|(_, a)| matches!(a, Action::Send(..)));
+        let moments: Vec<Duration> = sends.map(|(at, _)| *at).collect();
+        for _ in 0..self.rng.between(2, 10) {
+            let after = self.rng.pick(&moments).copied().unwrap_or(FAULTS_FROM);
+            let when = self.within(after, after + Duration::from_millis(3));
+            let timeout = self.within(Duration::from_millis(1), Duration::from_secs(20));
+            let flush = Action::Flush(self.someone(), self.rng.chance(0.7).then_some(timeout));
+            self.at(when, flush);
+        }
+        for _ in 0..self.rng.between(0, 2) {
+            let (when, name) = (self.within(FAULTS_FROM, FAULTS_UNTIL), self.someone());
+            let until = self.within(when, when + Duration::from_secs(3));
+            self.at(when, Action::Fail(name.clone(), true));
+            self.at(until.min(FAULTS_UNTIL), Action::Fail(name, false));
         }
     }
 

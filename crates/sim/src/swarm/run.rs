@@ -258,6 +258,8 @@ impl Run {
                 let _ = c.send(from, message);
             }
             Action::Fetch(name, from, within) => c.fetch_state(name, from.as_deref(), *within),
+            Action::Flush(name, timeout) => drop(c.flush(name, *timeout)),
+            Action::Fail(name, failing) => c.failing(name, *failing),
             Action::Provide(name, how) => c.provide_state(name, *how),
             Action::Call(from, call) => {
                 let _ = c.place(from, call);

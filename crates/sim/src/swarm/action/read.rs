@@ -37,6 +37,9 @@ impl Action {
             "consume" if w.next_if("off") => Action::Appetite(n, Appetite::Nothing),
             "consume" => Action::Appetite(n, Appetite::Rate(w.number("the rate")?)),
             "send" => Action::Send(n, send(w)?),
+            "flush" if w.next_if("within") => Action::Flush(n, Some(time(w)?)),
+            "flush" => Action::Flush(n, None),
+            "fail" => Action::Fail(n, one_of(w, &[(true, "on"), (false, "off")])?),
             "call" => Action::Call(n, call(w)?),
             "lock" => {
                 let lock = one_of(w, &LOCKS.map(|l| (l, l)))?;

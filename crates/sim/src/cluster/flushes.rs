@@ -1,0 +1,25 @@
+//! The simulated application's calls of `flush`.
+
+use super::Cluster;
+use crate::history::What;
+use rgroups_core::{Command, Duration, OpId};
+use std::ops::Range;
+
+/// The operation ids of flushes.
+const FLUSHES: Range<u64> = 1 << 39..1 << 40;
+
+pub(super) fn is_flush(op: OpId) -> bool {
+    FLUSHES.contains(&op.0)
+}
+
+impl Cluster {
+    /// Calls `flush` at the member of this name. Returns `None` if it is not running.
+    pub fn flush(&mut self, name: &str, timeout: Option<Duration>) -> Option<OpId> {
+        let life = self.life(name)?;
+        let op = OpId(FLUSHES.start + self.flushes);
+        self.flushes += 1;
+        self.record(Some(life), What::Flushes(op, timeout));
+        self.command(name, Command::Flush { op, timeout });
+        Some(op)
+    }
+}
