@@ -1,10 +1,11 @@
 //! Merges of which a part dies.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Duration, Trace};
+use rgroups_core::{Duration, Rng, Trace};
 use rgroups_sim::cluster::{Cluster, Settings};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::What;
+use rgroups_sim::oracle::views;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -85,4 +86,27 @@ fn a_part_that_is_suspected_before_the_merge_ends_is_no_part_of_the_view() {
             assert!(left, "nobody of {part} is in {v}");
         }
     }
+}
+
+/// One-way cuts leave members in views whose coordinator has moved on. Such a member speaks for its
+/// part in a merge but does not lead it, so the merged view must not bear its name.
+#[test]
+fn view_ids_stay_unique_under_many_one_way_cuts() {
+    let names = ["A", "B", "C", "D", "E", "F"];
+    let mut found = Vec::new();
+    for seed in 0..30 {
+        let (mut c, mut rng) = (formed(seed, &names), Rng::new(seed));
+        for _ in 0..2 {
+            for (from, to) in names.iter().flat_map(|a| names.iter().map(move |b| (a, b))) {
+                if from != to && rng.chance(0.3) {
+                    c.cut(from, to);
+                }
+            }
+            c.run_for(20 * SECOND);
+            c.heal();
+        }
+        c.run_for(20 * SECOND);
+        found.extend(views::check(c.history()).into_iter().take(1).map(|v| (seed, v)));
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }

@@ -33,6 +33,7 @@ pub fn check(h: &History) -> Vec<Violation> {
         found.extend(merges_are_sound(h, life, &views, &by_id));
         found.extend(no_resurrection(h, life, &views));
         found.extend(stays_stable(h, life, &views));
+        found.extend(views.iter().filter_map(|(at, v)| named_after_its_leader(h, life, *at, v)));
     }
     found
 }
@@ -68,6 +69,27 @@ fn follows(h: &History, life: Life, old: &View, new: &View) -> Option<Violation>
     let creator = new.id.creator;
     let creator_known = creator == new.coordinator() || old.contains(creator) || new.is_merge();
     (!creator_known).then(|| Violation::new("A4", text("its creator is in neither")))
+}
+
+/// A4: the creator in the id of a merged view led that merge. A member that only contributed may never
+/// learn of the view, and could then use the same id for another one (A3).
+fn named_after_its_leader(h: &History, life: Life, at: usize, v: &View) -> Option<Violation> {
+    let creator = h.life_of(v.id.creator).filter(|_| v.is_merge())?;
+    let (mut led, mut contributed) = (false, false);
+    for (_, f) in h.facts_of(creator).take_while(|(i, _)| *i < at) {
+        match &f.what {
+            What::Trace(Trace::ViewPassed { view, .. }) if view.id < v.id.id => {
+                (led, contributed) = (false, false);
+            }
+            What::Trace(Trace::Merge { step: "started" }) => led = true,
+            What::Trace(Trace::Merge { step: "asked" }) => contributed = true,
+            _ => {}
+        }
+    }
+    (contributed && !led).then(|| {
+        let (p, view) = (h.name(life), transcript::view(v, h));
+        Violation::new("A4", format!("{p} installed {view}: its creator did not lead the merge"))
+    })
 }
 
 /// A6: every layer that saw views saw the ones that the application saw, in that order.
@@ -206,6 +228,20 @@ mod tests {
         install(&mut h, A, 1, A, &[A, B]);
         install(&mut h, A, 2, C, &[A, B]);
         assert_eq!(found(&h), ["A4"]);
+    }
+
+    #[test]
+    fn a_merged_view_named_after_a_mere_contributor_breaks_a4() {
+        for (step, expected) in [("asked", &["A4"][..]), ("started", &[])] {
+            let mut h = trio();
+            install(&mut h, A, 1, A, &[A]);
+            install(&mut h, B, 1, B, &[B]);
+            push(&mut h, A, What::Trace(Trace::Merge { step }));
+            let mut merged = view(2, A, &[A, B]);
+            merged.subgroups = vec![view(1, A, &[A]), view(1, B, &[B])].into();
+            push(&mut h, B, What::View(Arc::new(merged)));
+            assert_eq!(found(&h), expected);
+        }
     }
 
     #[test]

@@ -65,17 +65,21 @@ pub(super) fn leader(parts: &[Part]) -> Option<Uuid> {
     leader.or_else(|| parts.iter().map(|p| p.speaker).min())
 }
 
-/// The view and digest of a merge, from what the speakers answered, in their order: the lowest
-/// speaker first, then part by part, nobody twice; the number above all others; of each member the
-/// highest numbers anybody had.
+/// The view and digest of a merge, from the speakers' answers: the leader first, then each part in
+/// the order of its speaker, without duplicates. The view number is above `above` and above those of
+/// all parts. The digest has the highest sequence numbers reported for each member.
+///
+/// The leader is the view's creator because only it is certain to learn of the view. Any other member
+/// could miss it and later create a different view with the same id.
 pub(super) fn combine(
+    leader: Uuid,
     answers: &BTreeMap<Uuid, (View, Digest)>,
     above: u64,
     goes: impl Fn(Uuid) -> bool,
 ) -> Option<(Arc<View>, Digest)> {
-    let mut members: Vec<Uuid> = Vec::new();
+    let mut members: Vec<Uuid> = Vec::from([leader]);
     let listed = answers.values().flat_map(|(v, _)| v.members.iter().copied());
-    for m in answers.keys().copied().take(1).chain(listed) {
+    for m in listed {
         if !members.contains(&m) && !goes(m) {
             members.push(m);
         }
@@ -86,7 +90,6 @@ pub(super) fn combine(
     if parts.len() < 2 {
         return None;
     }
-    let creator = *members.first()?;
     let number = parts.iter().map(|(v, _)| v.id.id).max()?.max(above) + 1;
     let plain = |v: &View| View { subgroups: Arc::new([]), ..v.clone() };
     let subgroups: Vec<View> = parts.iter().map(|(v, _)| plain(v)).collect();
@@ -96,7 +99,7 @@ pub(super) fn combine(
             digest.raise(m, pair);
         }
     }
-    let view = View { subgroups: subgroups.into(), ..View::new(number, creator, members) };
+    let view = View { subgroups: subgroups.into(), ..View::new(number, leader, members) };
     Some((Arc::new(view), digest))
 }
 
@@ -159,9 +162,17 @@ mod tests {
         };
         let answers: BTreeMap<_, _> =
             [(id(1), of(5, &[1, 2])), (id(3), of(6, &[3])), (id(4), of(7, &[4]))].into();
-        let (v, _) = combine(&answers, 0, |m| m == id(3)).unwrap();
+        let (v, _) = combine(id(1), &answers, 0, |m| m == id(3)).unwrap();
         assert_eq!((&v.members[..], v.subgroups.len()), (&ids(&[1, 2, 4])[..], 2));
-        assert!(combine(&answers, 0, |m| m == id(3) || m == id(4)).is_none());
+        assert!(combine(id(1), &answers, 0, |m| m == id(3) || m == id(4)).is_none());
+    }
+
+    #[test]
+    fn the_leader_creates_the_view_even_if_another_speaker_sorts_first() {
+        let of = |n, members: &[u64]| (View::clone(&view(n, members)), Digest::default());
+        let answers = [(id(1), of(5, &[1, 2])), (id(3), of(6, &[3, 4]))].into();
+        let (v, _) = combine(id(3), &answers, 0, |_| false).unwrap();
+        assert_eq!((v.id.creator, &v.members[..]), (id(3), &ids(&[3, 1, 2, 4])[..]));
     }
 
     #[test]
@@ -173,7 +184,7 @@ mod tests {
             (id(3), (View::clone(&view(8, &[3, 2])), two)),
             (id(1), (View::clone(&view(5, &[1, 2])), one)),
         ];
-        let (v, d) = combine(&answers.into_iter().collect(), 0, |_| false).unwrap();
+        let (v, d) = combine(id(1), &answers.into_iter().collect(), 0, |_| false).unwrap();
         assert_eq!(v.members[..], ids(&[1, 2, 3])[..]);
         assert_eq!((v.id.id, v.id.creator, v.subgroups.len()), (9, id(1), 2));
         assert_eq!(d.get(id(2)), Some(pair(9)));

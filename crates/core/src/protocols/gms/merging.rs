@@ -191,7 +191,7 @@ impl Gms {
         let above = self.highest_id;
         let enough = lead.answers.len() >= 2 && lead.answers.contains_key(&local);
         let result = enough
-            .then(|| merge_plan::combine(&lead.answers, above, |m| self.requests.goes(m)))
+            .then(|| merge_plan::combine(local, &lead.answers, above, |m| self.requests.goes(m)))
             .flatten();
         let Some((view, digest)) = result else { return self.cancel_merge(cx) };
         for m in &lead.asked {
