@@ -281,6 +281,8 @@ pub enum Query {
     MergeImminent(crate::Time),
     /// Who is suspected, by whom and why? (failure detection)
     Suspects,
+    /// Has this member asked to leave? (GMS)
+    Leaves(Uuid),
     /// Who holds back the purging of multicasts? (STABLE; only the coordinator knows)
     Stability,
     /// How large a message may be before it is cut, that is: what must fit for the first part of
@@ -411,7 +413,7 @@ pub enum Answer {
         /// The state of the driver's queue.
         backlog: crate::app::Backlog,
     },
-    /// To `Queued`, `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
+    /// To `Leaves`, `Queued`, `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
     Held(bool),
 }
 

@@ -2,9 +2,10 @@
 //! not taken for dead, and whoever is excluded was accused by somebody of something.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Duration, Evidence, Trace};
+use rgroups_core::{Duration, Evidence, Rng, Trace};
 use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
 use rgroups_sim::history::{Fact, What};
+use rgroups_sim::network::Link;
 
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 const SECOND: Duration = Duration::from_secs(1);
@@ -165,4 +166,53 @@ fn whoever_is_excluded_was_accused_by_somebody_of_something() {
         if m == "D" && by == "A" && t > SECOND * 5),
         "{s:?}"
     );
+}
+
+/// A member crashes, and its left neighbour, the only witness, leaves or crashes shortly after, with up
+/// to two others. The presets suspect a silent member after 40 s; the survivors must not need that.
+#[test]
+fn a_suspicion_outlives_its_accuser() {
+    let seeds = std::env::var("RGROUPS_CRASH_SEEDS").ok().and_then(|s| s.parse().ok());
+    let mut slow = Vec::new();
+    for seed in 0..seeds.unwrap_or(200) {
+        let mut rng = Rng::new(seed);
+        let plan = plans()[seed as usize % 2].clone();
+        let mut c = Cluster::new(Settings { keep_lines: false, ..Settings::new(seed, plan) });
+        let mut ring = vec!["A", "B", "C", "D", "E"];
+        c.form(&ring);
+        c.run_for(SECOND * 3);
+        c.set_links(Link { loss: [0.0, 0.05][rng.below(2) as usize], ..Link::lan() });
+        ring.rotate_left(rng.below(5) as usize);
+        c.crash(ring.remove(1));
+        rng.shuffle(&mut ring[1..]);
+        let gap = Duration::from_millis([1, 10, 500][rng.below(3) as usize]);
+        for _ in 0..rng.between(1, 3) {
+            c.run_for(rng.duration(Duration::ZERO, gap));
+            match rng.chance(0.5) {
+                true => c.crash(ring.remove(0)),
+                false => c.leave(ring.remove(0)),
+            }
+        }
+        if !c.run_until(SECOND * 20, |c| ring.iter().all(|n| members(c, n) == ring.len())) {
+            slow.push(seed);
+        }
+    }
+    assert!(slow.is_empty(), "a departed member is still in a view after 20 s: seeds {slow:?}");
+}
+
+/// Only heartbeats notice the loss of B, and only connections the later crash of the coordinator.
+#[test]
+fn suspicions_of_different_detectors_add_up() {
+    for plan in plans() {
+        let mut c = formed(8, plan.with("VERIFY_SUSPECT2", "timeout", "10s"));
+        c.freeze("B");
+        let accused = |c: &Cluster| {
+            let mut facts = c.history().facts.iter();
+            facts.any(|f| matches!(f.what, What::Trace(Trace::Accused { .. })))
+        };
+        assert!(c.run_until(SECOND * 60, accused));
+        c.crash("A");
+        let out = c.run_until(SECOND * 25, |c| members(c, "C") == 2 && members(c, "D") == 2);
+        assert!(out, "{:?}", c.view("C"));
+    }
 }

@@ -12,47 +12,62 @@ fn seeds() -> u64 {
     std::env::var("RGROUPS_LEAVE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(100)
 }
 
-/// A group, over UDP and TCP by turns, of which all leave but `stay`. Tells how many left without an answer.
-fn run(seed: u64, loss: f64, stay: usize) -> usize {
+/// The four presets, and one of each transport with view synchrony.
+fn plan(seed: u64) -> StackPlan {
+    let tcp = || StackPlan::tcp(transport_addresses(10));
+    match seed % 6 {
+        0 => StackPlan::udp(),
+        1 => tcp(),
+        2 => StackPlan::udp_new(),
+        3 => StackPlan::tcp_new(transport_addresses(10)),
+        4 => StackPlan::udp().with("GMS", "view_synchrony", "true"),
+        _ => tcp().with("GMS", "view_synchrony", "true"),
+    }
+}
+
+/// Forms a group and lets all but `stay` random members leave within a short time. Returns what went
+/// wrong.
+fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
     let mut rng = Rng::new(seed);
-    let members = 2 + stay + rng.below(5) as usize;
-    let names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
-    let plan = if seed.is_multiple_of(2) {
-        StackPlan::udp()
-    } else {
-        StackPlan::tcp(transport_addresses(8))
-    };
-    let mut cluster = Cluster::new(Settings::new(seed, plan));
+    let members = 2 + stay + rng.below(6) as usize;
+    let mut names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
+    let mut cluster = Cluster::new(Settings::new(seed, plan(seed)));
     cluster.form(&names);
     cluster.set_links(Link { loss, ..Link::lan() });
-    let spread = [0, 1, 5, 50][rng.below(4) as usize];
-    let mut leavers: Vec<&String> = names.iter().skip(stay).collect();
-    while !leavers.is_empty() {
-        let next = leavers.remove(rng.below(leavers.len() as u64) as usize);
-        cluster.leave(next);
+    let spread = [0, 1, 5, 50, 300][rng.below(5) as usize];
+    rng.shuffle(&mut names);
+    let (stayers, leavers) = names.split_at(stay);
+    for name in leavers {
+        cluster.leave(name);
         cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(spread)));
     }
-    cluster.run_for(Duration::from_secs(30));
+    cluster.run_for(Duration::from_secs(15));
     let facts = cluster.history().facts.iter();
-    facts.filter(|f| matches!(f.what, What::Left { confirmed: false })).count()
+    let confirmed = facts.filter(|f| matches!(f.what, What::Left { confirmed: true })).count();
+    let agreed = stayers.iter().all(|m| cluster.view(m).is_some_and(|v| v.members.len() == stay));
+    (confirmed != leavers.len() || !agreed).then(|| {
+        let asked = leavers.len();
+        format!("seed {seed}, loss {loss}, {stay} stay: {confirmed} of {asked} confirmed, views agree: {agreed}")
+    })
+}
+
+fn assert_all_confirmed(losses: &[f64], stay: impl Fn(u64) -> usize) {
+    let runs = losses.iter().flat_map(|loss| (0..seeds()).map(move |seed| (seed, *loss)));
+    let failed: Vec<String> = runs.filter_map(|(seed, loss)| run(seed, loss, stay(seed))).collect();
+    assert!(failed.is_empty(), "{} runs failed:\n{}", failed.len(), failed.join("\n"));
 }
 
 #[test]
 fn members_that_all_leave_at_once_know_that_they_are_out() {
-    let mut told = Vec::new();
-    for seed in 0..seeds() {
-        let unconfirmed = run(seed, 0.0, 0);
-        if unconfirmed > 0 {
-            told.push((seed, unconfirmed));
-        }
-    }
-    assert!(told.is_empty(), "seeds and leavers without an answer: {told:?}");
+    assert_all_confirmed(&[0.0], |_| 0);
 }
 
 #[test]
-fn one_lost_packet_does_not_keep_those_who_leave_together_from_knowing_it() {
-    let runs = seeds() as usize;
-    let unconfirmed: usize = (0..seeds()).map(|s| run(s, 0.1, 1 + (s % 3) as usize)).sum();
-    // Two lost in a row can take longer than a leaver waits: 2 leavers in 1,000 runs.
-    assert!(unconfirmed * 50 <= runs, "{unconfirmed} leavers in {runs} runs were not answered");
+fn all_leaves_are_confirmed_when_the_whole_group_leaves_on_a_lossy_link() {
+    assert_all_confirmed(&[0.05, 0.2], |_| 0);
+}
+
+#[test]
+fn all_leaves_are_confirmed_when_several_members_leave_on_a_lossy_link() {
+    assert_all_confirmed(&[0.05, 0.2], |seed| 1 + (seed / 6 % 3) as usize);
 }

@@ -6,7 +6,7 @@
 //! that would be coordinator without the suspects reports them. Never sends to one member alone, never
 //! excludes anybody itself.
 
-use super::acts_without;
+use super::report_suspects;
 use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
@@ -89,8 +89,8 @@ impl FdAll3 {
                 cx.trace(|| Trace::Accused { member, by, why });
             }
         }
-        if !self.suspects.is_empty() && acts_without(cx.group(), &self.suspects) {
-            cx.raise(Dir::Up, Event::Suspect(self.suspects.values().copied().collect()));
+        if !self.suspects.is_empty() {
+            report_suspects(&self.suspects, cx);
         }
     }
 

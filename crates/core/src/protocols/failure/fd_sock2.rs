@@ -8,6 +8,9 @@
 //! and heartbeats decide meanwhile. It never waits for the network, never excludes anybody: only the
 //! member that would be coordinator without the suspects passes them up, to be verified.
 //!
+//! A member that skips a suspect in the ring takes over the accusation and repeats it, so a suspicion
+//! outlives its first accuser (decision 056).
+//!
 //! For the verification it looks for the suspect again; if nobody listens, the suspicion need not
 //! wait for its timeout (DECISIONS 25).
 
@@ -17,7 +20,7 @@ mod tests;
 
 pub use search::monitor_port;
 
-use super::acts_without;
+use super::report_suspects;
 use crate::net::{ConnId, NetEvent, NetOp};
 use crate::protocol::{Interests, Protocol, Service, Spec};
 use crate::wire::header::{FdSock2Header, FdSock2Kind};
@@ -72,7 +75,7 @@ pub struct FdSock2 {
     searches: Vec<Search>,
     /// Suspected by anybody, as it was first said; all are members.
     suspects: BTreeMap<Uuid, Suspicion>,
-    /// Suspected by this member; announced again until the view changes.
+    /// Suspected by this member, or skipped by it in the ring; announced again until the view changes.
     accused: BTreeSet<Uuid>,
     /// Members that were found alive after a suspicion.
     cleared: BTreeMap<Uuid, Cleared>,
@@ -130,26 +133,29 @@ impl FdSock2 {
         }
     }
 
-    /// The next member to the right that nobody suspects.
-    fn right_neighbour(&self, group: &Group) -> Option<Uuid> {
-        let members = group.members();
-        let me = group.rank(group.local)?;
-        let (before, after) = members.split_at(me);
-        after[1..].iter().chain(before).find(|m| !self.suspects.contains_key(m)).copied()
+    /// The suspects directly to the right, and the first member after them. An open connection is
+    /// better evidence than another member's suspicion, so a watched member is never skipped.
+    fn ring(&self, group: &Group) -> (Vec<Uuid>, Option<Uuid>) {
+        let Some(me) = group.rank(group.local).filter(|_| !self.leaving) else {
+            return (Vec::new(), None);
+        };
+        let (before, after) = group.members().split_at(me);
+        let mut right = after[1..].iter().chain(before).copied();
+        let skips = |m: &Uuid| self.suspects.contains_key(m) && !self.is_watched(*m);
+        let skipped: Vec<Uuid> = right.clone().take_while(skips).collect();
+        let neighbour = right.nth(skipped.len());
+        (skipped, neighbour)
     }
 
-    /// Looks to the right, and watches who is there.
+    /// Watches the right-hand neighbour, and accuses the suspects in between: no other member does
+    /// once their accuser is gone.
     fn look_right(&mut self, cx: &mut Cx<'_>) {
-        let wanted = if self.leaving { None } else { self.right_neighbour(cx.group()) };
-        if wanted == self.watch.neighbour() {
-            return;
+        let (skipped, wanted) = self.ring(cx.group());
+        if skipped.iter().any(|m| !self.accused.contains(m)) {
+            self.accused.extend(skipped);
+            self.announce(cx);
         }
-        // A connection that stands is better evidence than what another member says.
-        if let Watch::Connected { neighbour, .. } = self.watch
-            && !self.leaving
-            && self.suspects.contains_key(&neighbour)
-            && !self.accused.contains(&neighbour)
-        {
+        if wanted == self.watch.neighbour() {
             return;
         }
         self.stop_watching(cx);
@@ -267,6 +273,7 @@ impl FdSock2 {
         let by = cx.local();
         self.suspects.insert(member, Suspicion { member, by, why });
         self.accused.insert(member);
+        self.accused.extend(self.ring(cx.group()).0);
         cx.trace(|| Trace::Accused { member, by, why });
         self.announce(cx);
         self.look_right(cx);
@@ -279,17 +286,12 @@ impl FdSock2 {
         }
         multicast(FdSock2Kind::Suspect, self.accused.iter().copied(), cx);
         cx.arm(REPEAT, cx.now + self.config.suspect_msg_interval);
-        let accused: Vec<Uuid> = self.accused.iter().copied().collect();
-        self.pass_up(&accused, cx);
+        self.pass_up(cx);
     }
 
-    /// Only the member that would be coordinator without the suspects acts.
-    fn pass_up(&mut self, list: &[Uuid], cx: &mut Cx<'_>) {
-        if !list.is_empty() && acts_without(cx.group(), &self.suspects) {
-            self.suspect_events += 1;
-            let suspicions = list.iter().filter_map(|m| self.suspects.get(m).copied());
-            cx.raise(Dir::Up, Event::Suspect(suspicions.collect()));
-        }
+    /// Called whenever the suspects change or this member may have become the one to act on them.
+    fn pass_up(&mut self, cx: &mut Cx<'_>) {
+        self.suspect_events += u64::from(report_suspects(&self.suspects, cx));
     }
 
     /// Another member suspects.
@@ -305,7 +307,7 @@ impl FdSock2 {
             let hearsay = Suspicion { member, by, why: Evidence::Hearsay };
             self.suspects.entry(member).or_insert(hearsay);
         }
-        self.pass_up(&list, cx);
+        self.pass_up(cx);
         self.look_right(cx);
         if repeated {
             self.look_for_inert(by, cx);
@@ -483,7 +485,11 @@ impl Protocol for FdSock2 {
                 self.leaving = true;
                 self.look_right(cx);
             }
-            (Dir::Down, Event::View(_)) => self.on_view(cx),
+            (Dir::Down, Event::View(_)) => {
+                self.on_view(cx);
+                self.pass_up(cx);
+            }
+            (Dir::Down, Event::Leaves(_)) => self.pass_up(cx),
             (Dir::Down, Event::Verify(list)) => {
                 // They are being verified above: is anybody there?
                 for m in list {

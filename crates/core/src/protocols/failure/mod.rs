@@ -10,11 +10,27 @@ pub use verify_suspect2::{
     Verification, VerifySuspect2, VerifySuspect2Config, VerifySuspectConfig,
 };
 
-use crate::{Group, Suspicion, Uuid};
+use crate::{Answer, Cx, Dir, Event, Query, Suspicion, Uuid};
 use alloc::collections::BTreeMap;
 
-/// Whether this member would be coordinator once `suspects` are gone: the one that acts on a
-/// suspicion. The same rule as in GMS, computed from the same view.
-pub(crate) fn acts_without(group: &Group, suspects: &BTreeMap<Uuid, Suspicion>) -> bool {
-    group.members().iter().find(|m| !suspects.contains_key(m)) == Some(&group.local)
+/// Passes all known suspicions up if this member is the one to act on them, that is, if every member
+/// before it in the view is suspected or leaving. GMS applies the same rule. Returns whether it did.
+///
+/// `own` are the calling detector's suspicions. Those of the other detector count too: neither would
+/// act alone if each had found only some of the members before this one.
+pub(crate) fn report_suspects(own: &BTreeMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
+    let mut suspects = own.clone();
+    for answer in [cx.ask_below(&Query::Suspects), cx.ask_above(&Query::Suspects)] {
+        let Some(Answer::Suspicions(others)) = answer else { continue };
+        for s in others.into_iter().filter(|s| cx.is_member(s.member)) {
+            suspects.entry(s.member).or_insert(s);
+        }
+    }
+    let leaves = |m: Uuid| matches!(cx.ask_above(&Query::Leaves(m)), Some(Answer::Held(true)));
+    let mut before = cx.group().members().iter().take_while(|m| **m != cx.local());
+    let acts = !suspects.is_empty() && before.all(|m| suspects.contains_key(m) || leaves(*m));
+    if acts {
+        cx.raise(Dir::Up, Event::Suspect(suspects.into_values().collect()));
+    }
+    acts
 }

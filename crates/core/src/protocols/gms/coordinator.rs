@@ -150,7 +150,7 @@ impl Gms {
             }
         }
         for m in &next.leavers {
-            cx.send_down(payload::leave_response(*m));
+            self.dismiss(*m, cx);
         }
         let waits = self.needs_repair(&view, cx);
         if !waits {
@@ -312,14 +312,25 @@ impl Gms {
         if leaver != src && !self.is_member(src) || leaver == cx.local() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        if self.view.is_none() {
+        let Some(latest) = self.latest() else {
             return cx.drop_from_peer(DropReason::NotConnected, Some(src));
-        }
-        if !self.is_member(leaver) {
-            // It is out already, and the answer was lost; or it gives up joining.
+        };
+        let leads = latest.coordinator() == cx.local() || self.acts(cx.local());
+        let (installed, stays) = (self.is_member(leaver), latest.contains(leaver));
+        if !stays {
             self.requests.withdraw_join(leaver);
-            cx.send_down(payload::leave_response(leaver));
-            return;
+            if installed || self.excluded.contains(&leaver) {
+                // It is out already, and the answer was lost.
+                self.dismiss(leaver, cx);
+            } else if leads {
+                // It gives up joining. Other members cannot tell: they may have missed its view.
+                cx.send_down(payload::leave_response(leaver));
+            }
+            if !installed {
+                return;
+            }
+        } else if leaver == src && self.requests.leaves(leaver) {
+            self.report_queued(leaver, cx);
         }
         if leaver == src {
             cx.raise(Dir::Up, Event::Leaves(leaver));

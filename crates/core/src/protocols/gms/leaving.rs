@@ -3,20 +3,27 @@
 //!
 //! The answer is not reliable, so the request is repeated, also to the next coordinator when the
 //! view changes (BEHAVIOURS M04). A coordinator first waits until its last view is acknowledged:
-//! its successor must not make another view of the same number (M02). After
+//! its successor must not make another view of the same number (M02). A member that has answered
+//! other leavers stays until they acknowledge it, because it may be the last that can (decision 057). After
 //! [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the driver stops the stack.
 
-use super::payload;
+use super::payload::{self, LeaveNotice};
 use super::{Gms, LEAVE, Role};
-use crate::{AppEvent, Cx, DropReason, Time, Uuid};
+use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid, tag};
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// A leave that makes progress waits for at most this many `leave_timeout`s.
+const MAX_TIMEOUTS: u32 = 5;
 
 /// A leave on its way.
 #[derive(Debug)]
 pub(super) struct Leave {
     step: Step,
     give_up_at: Time,
-    /// Fellow leavers that know that we leave too.
+    /// Progress postpones `give_up_at` no further than this.
+    deadline: Time,
+    /// The members that were sent our request.
     told: BTreeSet<Uuid>,
 }
 
@@ -24,8 +31,10 @@ pub(super) struct Leave {
 enum Step {
     /// The last view that we announced is still being acknowledged.
     FinishingView,
-    /// `of` was asked, and is asked again at `again_at`.
-    Asked { of: Uuid, again_at: Time },
+    /// `of` was asked. The request is repeated at `again_at`, to `fanout` members that may stay.
+    Asked { of: Uuid, again_at: Time, fanout: usize },
+    /// The leave is confirmed. Unacknowledged answers to other leavers are repeated at `again_at`.
+    Answering { again_at: Time },
 }
 
 impl Gms {
@@ -35,13 +44,12 @@ impl Gms {
             Role::Idle | Role::Discovering | Role::Pausing => self.finish(true, cx),
             Role::Joining { coordinator } => {
                 // It may be letting us in right now.
-                let again_at = cx.now + self.config.leave_retry_interval;
-                self.start_leaving(Step::Asked { of: coordinator, again_at }, cx);
-                cx.send_down(payload::leave_request(coordinator, cx.local()));
+                self.start_leaving(cx);
+                self.ask(coordinator, cx);
             }
             Role::Member | Role::Coordinator => {
                 self.requests.forget_joiners();
-                self.start_leaving(Step::FinishingView, cx);
+                self.start_leaving(cx);
                 if self.acks.is_none() {
                     self.ask_to_leave_now(cx);
                 }
@@ -50,10 +58,12 @@ impl Gms {
         }
     }
 
-    fn start_leaving(&mut self, step: Step, cx: &mut Cx<'_>) {
+    fn start_leaving(&mut self, cx: &mut Cx<'_>) {
+        let step = Step::FinishingView;
         let give_up_at = cx.now + self.config.leave_timeout;
         cx.disarm(super::JOIN);
-        self.enter(Role::Leaving(Leave { step, give_up_at, told: BTreeSet::new() }), cx);
+        let deadline = cx.now + self.config.leave_timeout * MAX_TIMEOUTS;
+        self.enter(Role::Leaving(Leave { step, give_up_at, deadline, told: BTreeSet::new() }), cx);
         self.arm_leave_timer(cx);
     }
 
@@ -61,7 +71,9 @@ impl Gms {
         let Role::Leaving(leave) = &self.role else { return };
         let at = match leave.step {
             Step::FinishingView => leave.give_up_at,
-            Step::Asked { again_at, .. } => again_at.min(leave.give_up_at),
+            Step::Asked { again_at, .. } | Step::Answering { again_at } => {
+                again_at.min(leave.give_up_at)
+            }
         };
         cx.arm(LEAVE, at);
     }
@@ -73,27 +85,32 @@ impl Gms {
 
     /// Our last view is acknowledged, or there is none: asks, with the whole time ahead.
     pub(super) fn ask_to_leave_now(&mut self, cx: &mut Cx<'_>) {
-        let Role::Leaving(leave) = &mut self.role else { return };
-        if leave.step != Step::FinishingView {
-            return;
+        if matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. })) {
+            self.ask_successor(cx);
         }
-        leave.give_up_at = cx.now + self.config.leave_timeout;
-        self.ask_successor(cx);
     }
 
     fn ask_successor(&mut self, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let Some(of) = self.successor(local) else {
-            // Alone, or everybody else leaves as well: nobody stays who could be told, and those
-            // that asked us have nobody else to let them go.
-            self.let_leavers_go(cx);
-            return self.finish(true, cx);
-        };
+        match self.successor(local) {
+            Some(of) => self.ask(of, cx),
+            None => {
+                // Alone, or everybody else leaves as well: nobody stays who could be told, and those
+                // that asked us have nobody else to let them go.
+                self.let_leavers_go(cx);
+                self.confirm_leave(local, cx);
+            }
+        }
+    }
+
+    /// Sends the request to `of`, which has the whole `leave_timeout` to answer.
+    fn ask(&mut self, of: Uuid, cx: &mut Cx<'_>) {
         let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
-        leave.step = Step::Asked { of, again_at };
+        leave.step = Step::Asked { of, again_at, fanout: 2 };
+        leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.told.insert(of);
-        cx.send_down(payload::leave_request(of, local));
+        cx.send_down(payload::leave_request(of, cx.local()));
         self.arm_leave_timer(cx);
     }
 
@@ -106,7 +123,7 @@ impl Gms {
                     self.ask_successor(cx);
                 }
             }
-            Step::FinishingView | Step::Asked { .. } => {}
+            Step::FinishingView | Step::Asked { .. } | Step::Answering { .. } => {}
         }
     }
 
@@ -114,30 +131,89 @@ impl Gms {
     pub(super) fn leave_together_with(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
         let local = cx.local();
         let Role::Leaving(leave) = &mut self.role else { return };
+        let step = leave.step;
         if leave.told.insert(leaver) {
             cx.send_down(payload::leave_request(leaver, local));
         }
-        if leave.step == Step::FinishingView && self.successor(local).is_none() {
+        if !matches!(step, Step::Asked { .. }) && self.successor(local).is_none() {
             self.let_leavers_go(cx);
         }
         self.retarget_leave(cx);
     }
 
     /// Answers everybody who asked to leave.
-    fn let_leavers_go(&self, cx: &mut Cx<'_>) {
-        for m in self.requests.leavers() {
-            cx.send_down(payload::leave_response(m));
+    fn let_leavers_go(&mut self, cx: &mut Cx<'_>) {
+        for m in self.requests.leavers().collect::<Vec<_>>() {
+            self.dismiss(m, cx);
+        }
+    }
+
+    /// Tells `leaver` that it may go.
+    pub(super) fn dismiss(&mut self, leaver: Uuid, cx: &mut Cx<'_>) {
+        self.dismissals.answered(leaver, cx.now + self.config.leave_timeout);
+        cx.send_down(payload::leave_response(leaver));
+    }
+
+    /// `by` has confirmed our leave. Acknowledges that to every member that may answer us, and
+    /// finishes once our own answers are acknowledged, or after half of `leave_timeout`.
+    pub(super) fn confirm_leave(&mut self, by: Uuid, cx: &mut Cx<'_>) {
+        let Role::Leaving(leave) = &mut self.role else { return };
+        if matches!(leave.step, Step::Answering { .. }) {
+            acknowledge(by, cx);
+        } else {
+            leave.told.insert(by);
+            leave.told.iter().for_each(|m| acknowledge(*m, cx));
+            leave.step = Step::Answering { again_at: cx.now + self.config.leave_retry_interval };
+            leave.give_up_at = cx.now + self.config.leave_timeout / 2;
+            self.arm_leave_timer(cx);
+        }
+        self.finish_if_acknowledged(cx);
+    }
+
+    fn finish_if_acknowledged(&mut self, cx: &mut Cx<'_>) {
+        let Role::Leaving(Leave { step: Step::Answering { .. }, give_up_at, .. }) = self.role
+        else {
+            return;
+        };
+        if cx.now >= give_up_at || self.dismissals.waiting(cx.now).is_empty() {
+            self.finish(true, cx);
+        }
+    }
+
+    /// `leaver` has asked again. If it is waiting for this member, tells it to keep waiting.
+    pub(super) fn report_queued(&self, leaver: Uuid, cx: &mut Cx<'_>) {
+        let finishing = matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. }));
+        if tag::is_rgroups(leaver) && (finishing || self.acts(cx.local())) {
+            cx.send_down(LeaveNotice::Queued.to(leaver));
         }
     }
 
     /// LEAVE_RSP.
-    pub(super) fn receive_leave_answer(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+    pub(super) fn receive_leave_answer(&mut self, src: Uuid, msg: &Message, cx: &mut Cx<'_>) {
+        match LeaveNotice::read(&msg.body) {
+            Some(LeaveNotice::Queued) => self.keep_waiting(cx),
+            Some(LeaveNotice::Acknowledged) => {
+                self.dismissals.acknowledged(src, self.is_member(src));
+                self.finish_if_acknowledged(cx);
+            }
+            None => self.receive_dismissal(src, cx),
+        }
+    }
+
+    fn keep_waiting(&mut self, cx: &Cx<'_>) {
+        if let Role::Leaving(leave @ Leave { step: Step::Asked { .. }, .. }) = &mut self.role {
+            leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
+        }
+    }
+
+    fn receive_dismissal(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         match self.role {
-            Role::Leaving(_) => self.finish(true, cx),
+            Role::Leaving(_) => self.confirm_leave(src, cx),
             // Another member had us let go: our application took nothing of what it sent. The
             // others go on without us, and a merge brings us back.
             Role::Member | Role::Coordinator if self.is_member(src) => {
                 self.counters.let_go += 1;
+                acknowledge(src, cx);
                 let reason = "the coordinator let this member go at the request of one that waited \
                               too long for credit";
                 cx.tell(AppEvent::Rejoining { reason: reason.into() });
@@ -155,28 +231,46 @@ impl Gms {
     /// The request is repeated, or the time is over: then we go without an answer, and the others
     /// find out by failure detection.
     pub(super) fn leave_timer(&mut self, cx: &mut Cx<'_>) {
+        let again_at = cx.now + self.config.leave_retry_interval;
         let Role::Leaving(leave) = &mut self.role else { return };
         match leave.step {
             Step::FinishingView => self.ask_to_leave_now(cx),
             Step::Asked { .. } if cx.now >= leave.give_up_at => self.finish(false, cx),
-            Step::Asked { of, .. } => {
-                let again_at = cx.now + self.config.leave_retry_interval;
-                leave.step = Step::Asked { of, again_at };
-                self.ask_again(of, cx);
+            Step::Asked { of, fanout, .. } => {
+                leave.step = Step::Asked { of, again_at, fanout: fanout.saturating_mul(2) };
+                self.ask_again(of, fanout, cx);
                 self.arm_leave_timer(cx);
+            }
+            Step::Answering { .. } => {
+                leave.step = Step::Answering { again_at };
+                for m in self.dismissals.waiting(cx.now) {
+                    cx.send_down(payload::leave_response(m));
+                }
+                self.arm_leave_timer(cx);
+                self.finish_if_acknowledged(cx);
             }
         }
     }
 
-    /// Repeats the request, also to the member behind: whom we asked may be gone itself, and its
-    /// successor know that we are out.
-    fn ask_again(&self, of: Uuid, cx: &mut Cx<'_>) {
+    /// Repeats the request to the first `fanout` members that may stay, because `of` may be gone
+    /// itself, and to the other leavers, which must not wait for this member.
+    fn ask_again(&mut self, of: Uuid, fanout: usize, cx: &mut Cx<'_>) {
         let local = cx.local();
-        cx.send_down(payload::leave_request(of, local));
         let members = self.latest().map_or(&[][..], |v| &v.members);
-        let behind = members.iter().skip_while(|m| **m != of).skip(1);
-        if let Some(next) = behind.copied().find(|m| *m != local && !self.requests.goes(*m)) {
-            cx.send_down(payload::leave_request(next, local));
+        let staying = members.iter().copied().filter(|m| *m != local && !self.requests.goes(*m));
+        let targets: BTreeSet<Uuid> =
+            staying.take(fanout).chain(self.requests.leavers()).chain([of]).collect();
+        let Role::Leaving(leave) = &mut self.role else { return };
+        for m in targets {
+            leave.told.insert(m);
+            cx.send_down(payload::leave_retry(m, local));
         }
+    }
+}
+
+/// Tells `to` that this member needs no further answer. Java members are not told.
+fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
+    if to != cx.local() && tag::is_rgroups(to) {
+        cx.send_down(LeaveNotice::Acknowledged.to(to));
     }
 }

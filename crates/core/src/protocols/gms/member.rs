@@ -130,7 +130,7 @@ impl Gms {
         if !view.contains(cx.local()) {
             if matches!(self.role, Role::Leaving(_)) {
                 cx.send_down(payload::view_ack(src));
-                return self.finish(true, cx);
+                return self.confirm_leave(src, cx);
             }
             // The others are wrong about us, and a merge will show it. Nothing else would: the
             // rest of the group lives on without us.
@@ -278,6 +278,7 @@ impl Gms {
     /// leavers may be gone before they can, so what we know of them is passed on (BEHAVIOURS G05).
     fn requests_after(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.requests.installed(view);
+        self.dismissals.installed(view, cx.now);
         let local = cx.local();
         let acting = self.requests.first_staying(view, None);
         if acting == Some(local) {

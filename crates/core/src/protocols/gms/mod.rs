@@ -8,7 +8,7 @@
 //!
 //! One file per concern: [`batches`], [`joining`] (the client, with
 //! [`join_history`]), [`coordinator`] (requests, views,
-//! acknowledgements), [`member`] (views received and installed), [`last_merge`] (for those who missed it), [`leaving`], [`merging`] (with
+//! acknowledgements), [`member`] (views received and installed), [`last_merge`] (for those who missed it), [`leaving`] (with [`dismissals`]), [`merging`] (with
 //! [`merge_plan`] and [`subgroup`]), [`requests`], [`holding`] (unicasts that come too early),
 //! [`pending`] (views that wait for tail repair), [`synchrony`] (views that are installed by all
 //! together), [`payload`] (messages).
@@ -16,6 +16,7 @@
 mod batches;
 mod coordinator;
 mod curiosity;
+mod dismissals;
 mod holding;
 mod join_history;
 mod joining;
@@ -36,6 +37,7 @@ mod tests;
 use self::batches::{drop_multicasts, is_of_another_site};
 use self::coordinator::AckRound;
 use self::curiosity::Curiosity;
+use self::dismissals::Dismissals;
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Held, Limits};
 use self::join_history::JoinHistory;
@@ -63,7 +65,8 @@ attributes! {
         /// How long a coordinator may take to answer a request to join. Default 2 s; the udp preset
         /// uses 1 s.
         join_timeout: Duration = Duration::from_secs(2),
-        /// How long a leaving member waits to be let go. Default 1 s.
+        /// How long a leaving member waits for an answer. Default 1 s. The wait restarts when another
+        /// member takes over or reports the request as queued, up to five times this value in total.
         leave_timeout: Duration = Duration::from_secs(1),
         /// How long the leader of a merge waits for the subgroups; they wait half as long for their
         /// members, and a merge that takes twice as long is given up. Default 5 s.
@@ -86,9 +89,9 @@ attributes! {
         max_bundling_time: Duration = Duration::ZERO,
         /// Whether views are announced as the difference to the last one. Default true.
         use_delta_views: bool = true,
-        /// How often an unanswered request to leave is repeated. Default 200 ms. Less than
+        /// How often an unanswered request to leave is repeated. Default 50 ms. Less than
         /// `leave_timeout`: the answer is not reliable.
-        leave_retry_interval: Duration = Duration::from_millis(200),
+        leave_retry_interval: Duration = Duration::from_millis(50),
         /// Whether members that install the same two views one after the other deliver the same
         /// between them, of every sender; see docs/view-synchrony.md. In force where all members of
         /// the new view want it. Needs NAKACK2. Default false; a stack with SEQUENCER wants it in any
@@ -145,6 +148,7 @@ pub struct Gms {
     pending: Option<Pending>,
     join: JoinHistory,
     requests: Requests,
+    dismissals: Dismissals,
     /// The merged view that was accepted last, for those who have missed it.
     last_merge: Option<LastMerge>,
     /// Acknowledgements of the view that this member announced last.
@@ -216,6 +220,7 @@ impl Gms {
             pending: None,
             join: JoinHistory::default(),
             requests: Requests::default(),
+            dismissals: Dismissals::default(),
             last_merge: None,
             acks: None,
             acks_owed: BTreeMap::new(),
@@ -284,7 +289,7 @@ impl Gms {
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
             GmsKind::JoinRsp => self.receive_join_answer(src, msg, cx),
             GmsKind::LeaveReq => self.receive_leave(src, h, cx),
-            GmsKind::LeaveRsp => self.receive_leave_answer(src, cx),
+            GmsKind::LeaveRsp => self.receive_leave_answer(src, msg, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, cx),
             GmsKind::GetCurrentView => self.receive_view_request(src, msg, cx),
@@ -517,6 +522,7 @@ impl Protocol for Gms {
             Query::MergeImminent(now) => Some(Answer::Held(
                 *now < self.merge_expected_until || self.waiting_merge().is_some(),
             )),
+            Query::Leaves(m) => Some(Answer::Held(self.requests.leaves(*m))),
             Query::HoldRoom { from, coming, coming_in_all } => {
                 Some(Answer::Bytes(self.held.room(*from, *coming, *coming_in_all)))
             }

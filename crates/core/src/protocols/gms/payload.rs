@@ -68,6 +68,42 @@ pub(super) fn leave_request(to: Uuid, leaver: Uuid) -> Message {
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, Flags::OOB)
 }
 
+/// Repeats the request of `leaver`. Unreliable: it must not wait behind a lost message.
+pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
+    let flags = Flags::OOB | Flags::NO_RELIABILITY;
+    message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, flags)
+}
+
+/// The payload of a LEAVE_RSP between rgroups members that is not an answer (docs/wire-extensions.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaveNotice {
+    /// To a leaver: its request is queued behind a view change or a merge.
+    Queued,
+    /// From a leaver: it needs no further answer.
+    Acknowledged,
+}
+
+impl LeaveNotice {
+    fn bytes(self) -> &'static [u8] {
+        match self {
+            LeaveNotice::Queued => b"RGL.",
+            LeaveNotice::Acknowledged => b"RGL!",
+        }
+    }
+
+    /// The notice in `body`, if there is one.
+    pub(super) fn read(body: &Body) -> Option<Self> {
+        let bytes = body.as_bytes()?;
+        [Self::Queued, Self::Acknowledged].into_iter().find(|n| n.bytes() == &bytes[..])
+    }
+
+    /// The message that carries this notice.
+    pub(super) fn to(self, member: Uuid) -> Message {
+        let flags = Flags::OOB | Flags::NO_RELIABILITY;
+        message(Some(member), header(GmsKind::LeaveRsp), Body::bytes(self.bytes()), flags)
+    }
+}
+
 /// Lets `leaver` go. Unreliable: a connection to somebody who goes away would resend for ever.
 pub(super) fn leave_response(leaver: Uuid) -> Message {
     let flags = Flags::OOB | Flags::NO_RELIABILITY;

@@ -76,6 +76,11 @@ impl Requests {
         self.suspects.remove(&member);
     }
 
+    /// Whether `member` has asked to leave.
+    pub(super) fn leaves(&self, member: Uuid) -> bool {
+        self.leavers.contains(&member)
+    }
+
     /// Whether `member` leaves or is suspected.
     pub(super) fn goes(&self, member: Uuid) -> bool {
         self.leavers.contains(&member) || self.suspects.contains(&member)

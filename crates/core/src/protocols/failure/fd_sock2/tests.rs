@@ -385,7 +385,31 @@ fn only_who_would_be_coordinator_passes_a_suspicion_up() {
     s.arrive(3, suspect(FdSock2Kind::Suspect, &[3]));
     assert!(above(&s).is_empty());
     s.arrive(3, suspect(FdSock2Kind::Suspect, &[2]));
-    assert_eq!(above(&s), [id(2)]);
+    assert_eq!(BTreeSet::from_iter(above(&s)), [id(2), id(3)].into());
+}
+
+#[test]
+fn a_suspicion_is_passed_up_when_a_view_makes_this_member_coordinator() {
+    let mut s = member(&[2, 1, 3, 4]);
+    connect(&mut s, 3);
+    s.arrive(3, suspect(FdSock2Kind::Suspect, &[4]));
+    assert!(above(&s).is_empty());
+    s.install(view(2, &[1, 3, 4]));
+    assert_eq!(above(&s), [id(4)]);
+}
+
+#[test]
+fn a_suspicion_is_repeated_by_the_member_that_replaces_its_accuser_in_the_ring() {
+    let mut s = member(&[4, 1, 2, 3]);
+    connect(&mut s, 2);
+    s.arrive(2, suspect(FdSock2Kind::Suspect, &[3]));
+    assert!(s.sent().is_empty());
+    s.install(view(2, &[4, 1, 3]));
+    let expected = suspect(FdSock2Kind::Suspect, &[3]);
+    for _ in 0..2 {
+        assert!(s.sent().iter().any(|m| m.headers == expected.headers));
+        s.run(ms(5_000));
+    }
 }
 
 /// 1 hears from 4 that 2 is dead. 3 should act, and is dead as well; its left neighbour was 2.
@@ -399,7 +423,7 @@ fn who_does_not_act_on_a_repeated_suspicion_is_looked_for() {
     let announced = refuse_all(&mut s);
     let expected = suspect(FdSock2Kind::Suspect, &[3]);
     assert!(announced.len() == 1 && announced[0].headers == expected.headers, "{announced:?}");
-    assert_eq!(above(&s), [id(3)]);
+    assert_eq!(above(&s), [id(2), id(3)]);
     let mut connected = 0;
     s.stack.inspect(&mut |_, name, value| connected += u64::from(name == "connected") * value);
     assert_eq!(connected, 1, "4 is still watched");

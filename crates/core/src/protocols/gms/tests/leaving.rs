@@ -199,3 +199,39 @@ fn a_coordinator_excludes_on_its_own_account_at_once_and_tells_who_it_was() {
     let told = c.at(3).told();
     assert!(told.iter().any(|e| matches!(e, AppEvent::Rejoining { .. })), "{told:?}");
 }
+
+#[test]
+fn a_queued_request_extends_the_wait_up_to_five_timeouts() {
+    let mut c = Cluster::formed(2);
+    c.kill(1);
+    c.leave(2);
+    for _ in 0..9 {
+        c.run(ms(500));
+        c.at(2).arrive(1, payload::LeaveNotice::Queued.to(id(2)).wire);
+    }
+    assert_eq!(c.left(2), None);
+    c.run(ms(510));
+    assert_eq!(c.left(2), Some(false));
+}
+
+#[test]
+fn a_member_that_may_have_missed_the_leavers_view_does_not_confirm_the_leave() {
+    let mut c = Cluster::formed(2);
+    c.at(2).sent();
+    c.at(2).arrive(9, payload::leave_retry(id(2), id(9)).wire);
+    assert_eq!(c.at(2).sent().iter().filter_map(kind).next(), None);
+}
+
+#[test]
+fn leave_notices_have_the_documented_bytes() {
+    use payload::LeaveNotice::{self, Acknowledged, Queued};
+    for (notice, bytes) in
+        [(Queued, [0x52, 0x47, 0x4c, 0x2e]), (Acknowledged, [0x52, 0x47, 0x4c, 0x21])]
+    {
+        let m = notice.to(id(2));
+        assert_eq!(m.body.as_bytes().map(|b| &b[..]), Some(&bytes[..]));
+        assert_eq!(LeaveNotice::read(&m.body), Some(notice));
+        assert!(m.has(Flags::NO_RELIABILITY));
+    }
+    assert_eq!(LeaveNotice::read(&payload::leave_response(id(2)).body), None);
+}
