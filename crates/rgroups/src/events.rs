@@ -38,6 +38,7 @@ pub enum Event {
     /// With NAKACK4 (`udp-new`, `tcp-new`) the survivors cannot give each other messages. They compare
     /// what they have delivered, and all of them get this event if it differs. In total order, the
     /// messages of a removed sequencer include those that it ordered for other members.
+    /// A Java member that survives the sequencer may deliver those in a different order.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

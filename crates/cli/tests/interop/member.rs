@@ -315,6 +315,12 @@ impl Member {
                         }
                     });
                 }
+                Some(Event::TailUnknown { of, .. }) => {
+                    let book = self.book();
+                    for (name, _) in book.known.iter().filter(|(_, m)| of.contains(m)) {
+                        say(&format!("tail unknown {name}"));
+                    }
+                }
                 Some(other) => say(&format!("event {other:?}")),
                 None => return say("closed"),
             }

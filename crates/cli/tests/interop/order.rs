@@ -4,8 +4,7 @@ use crate::peer::{PATIENCE, Peer};
 use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The first is the sequencer, the second follows.
 const ORDERS: [[&str; 4]; 4] = [
@@ -15,26 +14,30 @@ const ORDERS: [[&str; 4]; 4] = [
     ["R1", "R2", "J1", "J2"],
 ];
 
-/// How long everybody sends before the sequencer is killed, and after the view without it.
-const LOAD: Duration = Duration::from_secs(2);
+/// How many multicasts of each member are delivered before the sequencer is killed, and again after
+/// the view without it.
+const LOAD: u64 = 300;
+
+/// A multicast: its sender and its sequence number.
+type Multicast = (String, u64);
 
 #[test]
 fn one_order_in_a_mixed_group_whose_sequencer_is_killed() {
     let mut table = Table::new("order");
     table.line(
-        "SEQUENCER above MFC and UFC. All four multicast every millisecond or two; after 2 s the first \
-         member, the sequencer, is killed (SIGKILL), and the other three go on for 2 s. The order is \
-         compared of every two: messages that both delivered, they delivered in the same order, and none \
-         twice. Ours have the same last messages of the sequencer, and lack none of a survivor unless they say that a \
-         tail is not known (`tails_unknown`). That happens where JGroups members alone have got it \
-         from the dead sequencer: they repair no tails and are not asked. What survivors lack of each other is counted, \
-         Java and ours.\n",
+        "SEQUENCER above MFC and UFC. All four members multicast every millisecond or two. After 300 \
+         messages of each, the sequencer is killed (SIGKILL), and the survivors send 300 more. No survivor \
+         delivers a message twice or out of its sender's order, and the Rust survivors deliver in one order. \
+         A Java survivor may order differently only the messages that were in flight during the failover, \
+         and only if every Rust survivor reported `TailUnknown` for the sequencer before the new view. \
+         A Rust survivor may lack a survivor's message only after that event, and only if Java members \
+         alone received it. The last columns count missing messages and pairs of survivors whose orders differ.\n",
     );
     table.line(
         "| stack | members, the sequencer first | delivered by all three | of the sequencer | view after \
-         | missing at Java | at ours |",
+         | missing at Java | at ours | pairs that differ |",
     );
-    table.line("|---|---|---|---|---|---|---|");
+    table.line("|---|---|---|---|---|---|---|---|");
     let (mut seen, mut said) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
     for stack in ["udp", "tcp"] {
         for names in ORDERS {
@@ -72,26 +75,36 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
     for m in members {
         m.told("steady 1 0");
     }
-    sleep(LOAD);
-    members[0].signal("-KILL");
-    let killed = Instant::now();
     let names: Vec<&str> = members.iter().map(|m| m.name.as_str()).collect();
     let survivors = &members[1..];
+    for from in members {
+        await_delivery(survivors, from, LOAD);
+    }
+    let settled = delivered_by_all(survivors);
+    members[0].signal("-KILL");
+    let killed = Instant::now();
     for m in survivors {
         m.hears(&format!("^view 4 {}$", names[1..].join(",")));
     }
     let view = killed.elapsed();
-    sleep(LOAD);
+    // One more than `sent` reports: a send may be in progress.
+    let first_new: BTreeMap<&str, u64> =
+        survivors.iter().map(|m| (m.name.as_str(), sent(m) + 1)).collect();
+    let in_flight = |m: &Multicast| {
+        !settled.contains(m) && first_new.get(m.0.as_str()).is_some_and(|first| m.1 < *first)
+    };
+    for from in survivors {
+        await_delivery(survivors, from, first_new[from.name.as_str()] + LOAD);
+    }
     for m in survivors {
         m.answers("steady off");
     }
     for from in survivors {
         // A last one, which comes behind all others of its sender.
         from.answers("mcastn 1 0");
-        let last = format!("^multicast {} {:08}", from.name, sent(from) - 1);
-        survivors.iter().for_each(|to| drop(to.has_heard(&last, PATIENCE)));
+        await_delivery(survivors, from, sent(from) - 1);
     }
-    let heard: Vec<(&str, Vec<(String, u64)>)> =
+    let heard: Vec<(&str, Vec<Multicast>)> =
         survivors.iter().map(|m| (m.name.as_str(), multicasts(m))).collect();
     let what = format!("{stack}, {names:?}");
     let (mut at_java, mut at_ours) = (0, 0);
@@ -116,7 +129,7 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
                         let java_alone =
                             !have.is_empty() && have.iter().all(|h| h.starts_with('J'));
                         assert!(
-                            java_alone && says_so(m),
+                            java_alone && reported_unknown_tail(m, names[0]),
                             "{what}: {name} lacks {lacking:?}, {have:?} have it"
                         );
                     }
@@ -125,38 +138,113 @@ fn run(stack: &str, members: &[Peer], table: &mut Table) {
             }
         }
     }
+    let mut rust = survivors.iter().filter(|m| m.name.starts_with('R'));
+    let reported = rust.all(|m| reported_unknown_tail(m, names[0]));
+    let mut differing = 0;
     for (i, (a, of_a)) in heard.iter().enumerate() {
         for (b, of_b) in &heard[i + 1..] {
-            let (in_a, in_b): (BTreeSet<_>, BTreeSet<_>) =
-                (of_a.iter().collect(), of_b.iter().collect());
-            let mine = of_a.iter().filter(|m| in_b.contains(m));
-            let theirs = of_b.iter().filter(|m| in_a.contains(m));
-            let other = mine.zip(theirs).find(|(x, y)| x != y);
-            assert_eq!(other, None, "{what}: the orders of {a} and {b}");
+            let excused = reported && (a.starts_with('J') || b.starts_with('J'));
+            let difference = first_difference(of_a, of_b, |m| excused && in_flight(m));
+            assert_eq!(difference, None, "{what}: the orders of {a} and {b}");
+            differing += usize::from(first_difference(of_a, of_b, |_| false).is_some());
         }
     }
-    let of_sequencer = |all: &[(String, u64)]| -> BTreeSet<u64> {
+    let of_sequencer = |all: &[Multicast]| -> BTreeSet<u64> {
         all.iter().filter(|(f, _)| f == names[0]).map(|(_, n)| *n).collect()
     };
     let ours = heard.iter().filter(|(name, _)| name.starts_with('R'));
     let ours: BTreeSet<_> = ours.map(|(_, all)| of_sequencer(all)).collect();
     assert_eq!(ours.len(), 1, "{what}: ours have other messages of the sequencer");
-    let common = heard.iter().map(|(_, all)| all.iter().collect::<BTreeSet<_>>());
-    let common = common.reduce(|a, b| a.intersection(&b).copied().collect()).expect("three");
+    let common = delivered_by_all(survivors);
     let of_first = common.iter().filter(|(f, _)| f == names[0]).count();
     assert!(of_first > 100, "{what}: {of_first} messages of the sequencer");
     table.line(&format!(
-        "| {stack} | {} | {} | {of_first} | {:.1} s | {at_java} | {at_ours} |",
+        "| {stack} | {} | {} | {of_first} | {:.1} s | {at_java} | {at_ours} | {differing} |",
         names.join(", "),
         common.len(),
         view.as_secs_f64(),
     ));
 }
 
-/// Whether a member of ours knows that it may lack last messages of the sequencer.
-fn says_so(m: &Peer) -> bool {
-    let answer = m.answers("counter tails_unknown");
-    answer.iter().any(|l| l.starts_with("counter ") && l != "counter 0")
+/// The sequencer's last message reaches the Rust members only. The Java member forwards it again, and
+/// by then the next sequencer has ordered a message of its own.
+#[test]
+fn a_java_survivor_that_missed_the_tail_reorders_it_and_rust_members_report_that() {
+    let Some(world) = World::new("tcp") else { return };
+    let members = group(&world.with_total_order(), ORDERS[0]);
+    let [j1, r1, j2, r2] = &members[..] else { unreachable!("four members") };
+    j2.answers("ignore J1");
+    // This send blocks until the message comes back.
+    j2.told("mcastn 1 0");
+    for m in [r1, r2] {
+        m.hears("^multicast J2 ");
+        m.answers("ignore J1");
+    }
+    r1.answers("mcastn 1 0");
+    j1.hears("^multicast R1 ");
+    assert_failover_orders(&members, ["J2", "R1"], ["R1", "J2"]);
+}
+
+/// The sequencer's last messages reach the Java member only. It discards what it has delivered, and
+/// JGroups has no request for its delivery order, so no other member can reproduce that order.
+#[test]
+fn a_tail_that_only_java_received_is_reordered_and_rust_members_report_that() {
+    let Some(world) = World::new("tcp") else { return };
+    let members = group(&world.with_total_order(), ORDERS[0]);
+    let [_, r1, j2, r2] = &members[..] else { unreachable!("four members") };
+    for m in [r1, r2] {
+        m.answers("ignore J1");
+    }
+    for m in [r2, r1] {
+        m.answers("mcastn 1 0");
+        j2.hears(&format!("^multicast {} ", m.name));
+    }
+    assert_failover_orders(&members, ["R1", "R2"], ["R2", "R1"]);
+}
+
+/// Kills the sequencer and checks the order of senders at each survivor, and the event.
+fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 2]) {
+    members[0].signal("-KILL");
+    for m in &members[1..] {
+        m.has_heard("^view 4 ", PATIENCE);
+        for from in at_rust {
+            m.has_heard(&format!("^multicast {from} "), PATIENCE);
+        }
+        let senders: Vec<String> = multicasts(m).into_iter().map(|(from, _)| from).collect();
+        let java = m.name.starts_with('J');
+        assert_eq!(senders, if java { at_java } else { at_rust }, "the order at {}", m.name);
+        assert!(java || reported_unknown_tail(m, &members[0].name), "{} has no event", m.name);
+    }
+}
+
+/// Whether a Rust member reported `TailUnknown` for the sequencer before the view without it.
+fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
+    let event = format!("tail unknown {sequencer}");
+    m.lines().iter().take_while(|l| !l.starts_with("view 4 ")).any(|l| *l == event)
+}
+
+/// Waits until all of `members` have delivered multicast `number` of `from`.
+fn await_delivery(members: &[Peer], from: &Peer, number: u64) {
+    for m in members {
+        m.has_heard(&format!("^multicast {} {number:08}", from.name), PATIENCE);
+    }
+}
+
+fn delivered_by_all(members: &[Peer]) -> BTreeSet<Multicast> {
+    let sets = members.iter().map(|m| BTreeSet::from_iter(multicasts(m)));
+    sets.reduce(|a, b| &a & &b).unwrap_or_default()
+}
+
+/// The first position at which two members disagree, among the messages that both delivered and
+/// that are not `ignored`.
+fn first_difference<'a>(
+    a: &'a [Multicast],
+    b: &'a [Multicast],
+    ignored: impl Fn(&Multicast) -> bool,
+) -> Option<(&'a Multicast, &'a Multicast)> {
+    let (in_a, in_b) = (BTreeSet::from_iter(a), BTreeSet::from_iter(b));
+    let compared = |m: &&Multicast| in_a.contains(m) && in_b.contains(m) && !ignored(m);
+    a.iter().filter(compared).zip(b.iter().filter(compared)).find(|(x, y)| x != y)
 }
 
 /// How many messages it has sent to all.
@@ -168,7 +256,7 @@ fn sent(m: &Peer) -> u64 {
 }
 
 /// What it has delivered to all, in order.
-fn multicasts(m: &Peer) -> Vec<(String, u64)> {
+fn multicasts(m: &Peer) -> Vec<Multicast> {
     let lines = m.lines();
     let told = lines.iter().filter_map(|l| l.strip_prefix("multicast "));
     told.filter_map(|l| {

@@ -63,10 +63,12 @@ pub(crate) fn versions(peers: &[Peer]) -> Vec<String> {
 
 /// Warnings that members print in a group that does what the tests do, by a part of their text, and
 /// what they mean.
-const KNOWN_WARNINGS: [(&str, &str); 13] = [
+const KNOWN_WARNINGS: [(&str, &str); 15] = [
     ("timed out (after", "a machine that is busy lets a joiner wait, and it asks again"),
     ("is in preview state", "JGroups calls NAKACK4 a preview"),
     ("JGRP000015", "a socket buffer is smaller than JGroups asks for"),
+    ("JGRP000026", "the host has only a loopback address, which is the one the tests bind to"),
+    ("dropped duplicate message", "SEQUENCER ordered a message again and dropped the second copy"),
     ("buffer of", "a socket buffer is smaller than we ask for"),
     ("JGRP000011", "a message of somebody who is not, or no longer, in the view"),
     ("JGRP000032", "the physical address of a member that has just gone is not known"),
@@ -87,6 +89,11 @@ const CLOSING_TWICE: [(&str, &str, &str); 3] = [
     ("failed handling message", STREAM_CLOSED, "a connection was read while it was closed"),
     ("JGRP000030", STREAM_CLOSED, "a message was read while its connection was closed"),
 ];
+
+/// Java's SEQUENCER logs this error when a member forwards to it after installing the new view
+/// sooner. The sender retries.
+const FORWARDED_EARLY: (&str, &str) =
+    ("non-coord; dropping FORWARD", "a message reached the next sequencer before its view did");
 
 /// What Java says when a stream is read that was closed at the same time.
 const STREAM_CLOSED: &str = "java.io.IOException: Stream closed";
@@ -109,6 +116,7 @@ pub(crate) fn warnings(peers: &[Peer]) -> BTreeMap<String, u64> {
                 java && line.contains(text) && next.contains(cause)
             });
             let known = KNOWN_WARNINGS.iter().find(|k| !error && line.contains(k.0));
+            let known = known.or(Some(&FORWARDED_EARLY).filter(|k| java && line.contains(k.0)));
             let kind = closing.map(|k| k.2).or(known.map(|k| k.1)).unwrap_or_else(|| {
                 let around = &lines[i.saturating_sub(5)..lines.len().min(i + 20)];
                 panic!("{} says:\n{line}\namong\n{}", p.name, around.join("\n"))
