@@ -91,6 +91,7 @@ fn generator(shape: &SimShape) -> Result<Generator, Failure> {
         (Feature::Rows, shape.rows),
         (Feature::Flags, shape.flags),
         (Feature::Payloads, shape.payloads),
+        (Feature::Cascades, shape.cascades),
     ];
     let generator = Generator {
         profiles: match shape.profile.as_str() {

@@ -159,6 +159,9 @@ pub(crate) struct SimShape {
     /// Payloads are bytes, objects, composites or empty, from zero bytes to many fragments.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) payloads: Option<bool>,
+    /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) cascades: Option<bool>,
     /// Total order is uniform; default: in half of the seeds that have total order.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,

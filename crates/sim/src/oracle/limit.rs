@@ -34,6 +34,10 @@ limits! {
     CrashedSender = "crashed-sender",
     /// `close` reported that messages had not arrived, or the leave was not confirmed.
     IncompleteClose = "incomplete-close",
+    /// A fault kept a leaving member from being answered, or it had not finished joining.
+    UnconfirmedLeave = "unconfirmed-leave",
+    /// The network dropped the announcement of a crash.
+    LostSuspicion = "lost-suspicion",
     /// A survivor raised `TailUnknown`.
     UnknownTail = "unknown-tail",
     /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.

@@ -13,6 +13,7 @@ pub mod counters;
 mod coverage;
 pub mod credits;
 pub mod delivery;
+pub mod departures;
 mod exclusions;
 mod faults;
 pub mod floors;
@@ -120,6 +121,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(broken_rules(h));
     found.extend(views::check(h));
     found.extend(accuracy::check(h, c));
+    found.extend(departures::check(installed, c));
     found.extend(roles::check(installed, c));
     found.extend(timeliness::check(installed, c));
     found.extend(convergence::check(h));

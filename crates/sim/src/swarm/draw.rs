@@ -1,6 +1,7 @@
 //! Drawing a configuration: everything that a run does is decided here, before it starts.
 
 mod bursts;
+mod cascades;
 mod shared;
 mod variety;
 
@@ -195,6 +196,10 @@ impl Configuration {
         if task.sends {
             draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0020);
             draw.flushes_and_failures();
+        }
+        if task.cascades {
+            draw.rng = Rng::new(seed ^ 0x5eed_0000_0000_0030);
+            draw.cascade(task.profile);
         }
         let mut schedule = draw.schedule;
         schedule.sort_by_key(|(at, _)| *at);

@@ -30,11 +30,13 @@ pub enum Feature {
     Flags,
     /// [`Task::payloads`].
     Payloads,
+    /// [`Task::cascades`].
+    Cascades,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 12] = [
+    pub const ALL: [Feature; 13] = [
         Feature::Sends,
         Feature::Primary,
         Feature::Vsync,
@@ -47,6 +49,7 @@ impl Feature {
         Feature::Rows,
         Feature::Flags,
         Feature::Payloads,
+        Feature::Cascades,
     ];
 
     /// Its name on the command line and in saved scenarios.
@@ -65,6 +68,7 @@ impl Feature {
             Feature::Rows => "rows",
             Feature::Flags => "flags",
             Feature::Payloads => "payloads",
+            Feature::Cascades => "cascades",
         }
     }
 }
@@ -100,6 +104,7 @@ impl Task {
             Feature::Rows => &mut self.rows,
             Feature::Flags => &mut self.flags,
             Feature::Payloads => &mut self.payloads,
+            Feature::Cascades => &mut self.cascades,
         }
     }
 }

@@ -62,7 +62,7 @@ fn share(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads => 0.5,
         Feature::Sends | Feature::Vsync | Feature::Order => 0.4,
-        Feature::Calls | Feature::States | Feature::Rows => 0.25,
+        Feature::Calls | Feature::States | Feature::Rows | Feature::Cascades => 0.25,
         Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
     }
 }

@@ -177,6 +177,8 @@ pub struct Task {
     pub flags: bool,
     /// Payloads are of all kinds, and of sizes from zero to many fragments.
     pub payloads: bool,
+    /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
+    pub cascades: bool,
     /// A deliberately wrong protocol, by name (feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -201,6 +203,7 @@ impl Task {
             rows: false,
             flags: false,
             payloads: false,
+            cascades: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

@@ -1,0 +1,133 @@
+//! A13 and A14: crashes and leaves are handled by the fast paths, not by the timeouts behind them.
+
+use super::bounds::Bounds;
+use super::faults::{Faults, Kind, by};
+use super::{Conditions, Limit, Violation, tally};
+use crate::history::{History, What};
+use rgroups_core::{Duration, Evidence, Time, Trace};
+use std::collections::BTreeSet;
+
+/// How long FD_SOCK2 may take to close the ring after a departure, including verification.
+const RING_REPAIR: Duration = Duration::from_secs(4);
+
+/// Checks A13 and A14 where the conditions have times.
+#[must_use]
+pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
+    let Some(bounds) = &c.bounds else { return Vec::new() };
+    let faults = Faults::of(h);
+    let mut found = leaves_are_confirmed(h, &faults, bounds);
+    found.extend(suspicions_survive(h, &faults, c, bounds));
+    found
+}
+
+fn before(at: Time, by: Duration) -> Time {
+    Time(at.0.saturating_sub(by.as_nanos() as u64))
+}
+
+/// A14: neither packet loss nor other leaves keep a member's leave from being confirmed.
+fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
+    let mut found = Vec::new();
+    for f in &h.facts {
+        let (What::Left { confirmed }, Some(life)) = (&f.what, f.life) else { continue };
+        let disturbed = !faults.none_in(before(f.at, bounds.merge()), f.at);
+        let limit = (disturbed || h.views_of(life).is_empty()).then_some(Limit::UnconfirmedLeave);
+        if tally::violates("A14/confirmed", *confirmed, limit) {
+            found.push(by(h, "A14", life, &format!("left at {} without confirmation", f.at)));
+        }
+    }
+    found
+}
+
+/// A13: once a member has seen the connection to a killed process close, the group does not wait for
+/// that process to miss its heartbeats.
+fn suspicions_survive(
+    h: &History,
+    faults: &Faults,
+    c: &Conditions,
+    bounds: &Bounds,
+) -> Vec<Violation> {
+    let (mut killed, mut witnessed) = (BTreeSet::new(), BTreeSet::new());
+    let (mut last_departure, mut last_power_off) = (Time::ZERO, None);
+    let mut found = Vec::new();
+    for f in &h.facts {
+        let Some(life) = f.life else { continue };
+        match &f.what {
+            What::Died { power_off: true } => last_power_off = Some(f.at),
+            What::Died { power_off: false } => {
+                killed.insert(h.id(life));
+                last_departure = f.at;
+            }
+            What::LeaveAsked | What::Left { .. } => last_departure = f.at,
+            What::Trace(Trace::Accused { member, why: Evidence::ConnectionClosed, .. })
+                if killed.remove(member) =>
+            {
+                witnessed.insert(*member);
+            }
+            What::Trace(Trace::Suspected { member, why, .. }) if witnessed.contains(member) => {
+                // Every verification counts: the member that made an earlier one may have left.
+                let prompt = !matches!(why, Evidence::Silence(_));
+                let since = before(f.at, bounds.merge());
+                let mut spans = faults.spans().iter();
+                let disturbed = spans
+                    .any(|s| s.kind != Kind::Death && s.from <= f.at && s.to >= since)
+                    || last_power_off.is_some_and(|at| at >= since)
+                    || !prompt && f.at.since(last_departure) < RING_REPAIR;
+                let limit = match (c.loss > 0.0, disturbed) {
+                    (true, _) => Some(Limit::LostSuspicion),
+                    (false, true) => Some(Limit::DeadlinesDuringFaults),
+                    (false, false) => None,
+                };
+                if tally::violates("A13/prompt", prompt, limit) {
+                    let name = h.name_of(*member);
+                    let text =
+                        format!("needed the heartbeat timeout for {name}, whose crash was seen");
+                    found.push(by(h, "A13", life, &text));
+                }
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::made::*;
+    use super::*;
+
+    fn at(seconds: u64) -> Time {
+        Time(seconds * 1_000_000_000)
+    }
+
+    #[test]
+    fn an_unconfirmed_leave_breaks_a14_unless_a_member_has_crashed() {
+        for (crash, expected) in [(false, &["A14"][..]), (true, &[])] {
+            let mut h = together();
+            if crash {
+                push_at(&mut h, at(1), Some(A), What::Died { power_off: true });
+            }
+            push_at(&mut h, at(2), Some(C), What::Left { confirmed: false });
+            assert_eq!(names(&check(&h, &conditions())), expected);
+        }
+    }
+
+    #[test]
+    fn a_suspicion_that_is_lost_with_its_accuser_breaks_a13() {
+        let silence = Evidence::Silence(Duration::from_secs(8));
+        for (why, expected) in [(silence, &["A13"][..]), (Evidence::Hearsay, &[])] {
+            let mut h = together();
+            let member = id(B);
+            push_at(&mut h, at(1), Some(B), What::Died { power_off: false });
+            let accused = Trace::Accused { member, by: id(A), why: Evidence::ConnectionClosed };
+            push_at(&mut h, at(1), Some(A), What::Trace(accused));
+            push_at(&mut h, at(1), Some(A), What::Died { power_off: false });
+            push_at(
+                &mut h,
+                at(10),
+                Some(C),
+                What::Trace(Trace::Suspected { member, by: id(C), why }),
+            );
+            assert_eq!(names(&check(&h, &conditions())), expected);
+        }
+    }
+}
