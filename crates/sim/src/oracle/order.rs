@@ -5,13 +5,15 @@
 use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
-use rgroups_core::ViewId;
-use std::collections::BTreeMap;
+use rgroups_core::{Trace, ViewId, tag};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one member delivered in one view.
 struct Stay {
     view: ViewId,
     delivered: Vec<MessageId>,
+    /// The member keeps no copies, and ended the view with `TailUnknown`.
+    unrepaired: bool,
 }
 
 /// Checks D1.
@@ -22,8 +24,16 @@ pub fn check(h: &History) -> Vec<Violation> {
     for (i, (a, of_a)) in lives.iter().enumerate() {
         for (b, of_b) in &lives[i + 1..] {
             let runs = runs(of_a, of_b);
+            let tail = unrepaired_tails(of_a, of_b);
+            let outside_tail = |run: &[MessageId]| -> Vec<MessageId> {
+                run.iter().copied().filter(|m| !tail.contains(m)).collect()
+            };
             tally::checked("D1", runs.len());
-            found.extend(runs.iter().find_map(|(x, y)| difference(h, *a, x, *b, y)));
+            found.extend(runs.iter().find_map(|(x, y)| difference(h, *a, &outside_tail(x), *b, y)));
+            if !tail.is_empty() {
+                let same = runs.iter().all(|(x, y)| difference(h, *a, x, *b, y).is_none());
+                tally::violates("D1", same, Some(Limit::NoTailRepair));
+            }
             if runs.len() > 1 {
                 let same = difference(h, *a, &all(of_a), *b, &all(of_b)).is_none();
                 tally::violates("D1", same, Some(Limit::SeparatedMembers));
@@ -37,7 +47,12 @@ fn stays(h: &History, life: Life) -> Vec<Stay> {
     let mut stays: Vec<Stay> = Vec::new();
     for (_, f) in h.facts_of(life) {
         match &f.what {
-            What::View(v) => stays.push(Stay { view: v.id, delivered: Vec::new() }),
+            What::View(v) => {
+                stays.push(Stay { view: v.id, delivered: Vec::new(), unrepaired: false })
+            }
+            What::Trace(Trace::TailUnknown { .. }) if !tag::repairs_tails(h.id(life)) => {
+                stays.last_mut().into_iter().for_each(|s| s.unrepaired = true);
+            }
             What::Delivered { message, multicast: true, .. } if h.message(*message).ordered => {
                 stays.last_mut().into_iter().for_each(|s| s.delivered.push(*message));
             }
@@ -45,6 +60,17 @@ fn stays(h: &History, life: Life) -> Vec<Stay> {
         }
     }
     stays
+}
+
+/// The messages that only one of two members delivered in a view whose tail could not be repaired. The
+/// next sequencer may order them again for the other member.
+fn unrepaired_tails(a: &[Stay], b: &[Stay]) -> BTreeSet<MessageId> {
+    let set = |s: &Stay| s.delivered.iter().copied().collect::<BTreeSet<_>>();
+    let pairs = a.iter().filter_map(|x| Some((x, b.iter().find(|y| y.view == x.view)?)));
+    pairs
+        .filter(|(x, y)| x.unrepaired || y.unrepaired)
+        .flat_map(|(x, y)| &set(x) ^ &set(y))
+        .collect()
 }
 
 /// What the two delivered while they went through the same views.
@@ -105,6 +131,18 @@ mod tests {
         }
         let found = check(&h);
         assert_eq!((names(&found), found.len()), (["D1"].into(), 2), "C beside A and B");
+    }
+
+    #[test]
+    fn only_a_reported_tail_may_be_ordered_again() {
+        let stay = |delivered: &[u32], unrepaired| Stay {
+            view: view(3, A, &[A, B]).id,
+            delivered: delivered.iter().map(|m| MessageId(*m)).collect(),
+            unrepaired,
+        };
+        let tail = |reported| unrepaired_tails(&[stay(&[1, 2], reported)], &[stay(&[1], false)]);
+        assert_eq!(tail(true), BTreeSet::from([MessageId(2)]));
+        assert!(tail(false).is_empty());
     }
 
     #[test]
