@@ -176,6 +176,8 @@ impl Transport {
         let mut peers = Vec::with_capacity(view.members.len());
         for m in view.members.iter().filter(|m| **m != local) {
             match self.address_of(*m, cx) {
+                // A restarted process shares its address with its predecessor until that is excluded.
+                Some(at) if peers.contains(&at) => {}
                 Some(at) => peers.push(at),
                 None => {
                     let now = cx.now;
