@@ -355,6 +355,8 @@ pub enum Query {
     /// How long may a send of this pool wait for credit before it fails? (flow control, if calls are
     /// to fail at all)
     SendPatience(Pool),
+    /// What does a send wait for whose message has the flag `RSVP`? (RSVP)
+    SyncDefaults,
     /// Does the stack have this? (layers that the application calls)
     Offers(Service),
     /// For whom does the agreement wait, whether the view is primary? (PRIMARY)
@@ -395,6 +397,13 @@ pub enum Answer {
     Words(String),
     /// To `SendPatience`.
     Patience(core::time::Duration),
+    /// To `SyncDefaults`.
+    SyncDefaults {
+        /// What counts as received.
+        level: crate::SyncLevel,
+        /// `RSVP.timeout`.
+        timeout: core::time::Duration,
+    },
     /// To `Barrier`.
     Barrier {
         /// `flush_timeout`.

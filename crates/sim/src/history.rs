@@ -7,7 +7,9 @@ use crate::network::Host;
 use rgroups_core::event::{CreditAccount, WindowGauge};
 use rgroups_core::map::{Change, Replica};
 use rgroups_core::protocols::counter::CounterAction;
+use rgroups_core::protocols::entry::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::lock::LockLoss;
+use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::rpc::Wait;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, OpId, Pool, SendResult, SyncLevel, Time, Trace, Uuid, View, ViewId};
@@ -29,6 +31,8 @@ pub struct History {
     pub calls: Vec<MadeCall>,
     /// What happened.
     pub facts: Vec<Fact>,
+    /// The settings of PRIMARY; the defaults if the stack has none.
+    pub primary: PrimaryConfig,
     by_identity: BTreeMap<Uuid, Life>,
 }
 
@@ -54,6 +58,8 @@ pub struct SentMessage {
     pub ordered: bool,
     /// Sent again when lost.
     pub reliable: bool,
+    /// Flagged `NO_FC`.
+    pub no_fc: bool,
     /// The sender gets a copy of its multicast.
     pub loopback: bool,
     /// Bytes. For objects and composites, an upper bound on the encoding that FRAG2 would cut.
@@ -365,6 +371,14 @@ impl History {
     #[must_use]
     pub fn message(&self, id: MessageId) -> &SentMessage {
         &self.messages[id.0 as usize]
+    }
+
+    /// The most bytes of `sender` that can have bypassed flow control on their way to one member.
+    #[must_use]
+    pub fn no_fc_bytes(&self, sender: Uuid) -> u64 {
+        let sent = self.messages.iter().filter(|m| m.no_fc && self.id(m.sender) == sender);
+        // Multicasts and unicasts have an allowance each.
+        sent.map(|m| m.size as u64).sum::<u64>().min(2 * NO_FC_ALLOWANCE)
     }
 
     /// All incarnations.

@@ -129,7 +129,17 @@ impl Entry {
         }
     }
 
-    fn send(&mut self, send: app::Send, cx: &mut Cx<'_>) {
+    fn send(&mut self, mut send: app::Send, cx: &mut Cx<'_>) {
+        let flagged = send.message.has(Flags::RSVP) && !send.message.has(Flags::RSVP_NB);
+        if flagged
+            && send.sync.is_none()
+            && send.op.is_some()
+            && let Some(Answer::SyncDefaults { level, timeout }) =
+                cx.ask_below(&Query::SyncDefaults)
+        {
+            // The timeout counts from the call, and so includes the wait for credit.
+            send.sync = Some(app::Sync { level, timeout: Some(timeout), to: None });
+        }
         let until = send.sync.as_ref().and_then(|s| s.timeout).map(|t| cx.now + t);
         // What is admitted by then goes on: it is taken back only while it waits.
         let patience = self.patience[usize::from(send.message.dest.is_some())];

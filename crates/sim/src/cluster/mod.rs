@@ -226,6 +226,10 @@ impl Cluster {
         if settings.sampling.is_some() {
             agenda.plan(Time::ZERO, Happening::Sample);
         }
+        let mut history = History::default();
+        if let Some(ProtocolConfig::Primary(primary)) = settings.plan.find("PRIMARY") {
+            history.primary = primary.clone();
+        }
         Self {
             now: Time::ZERO,
             rng: Rng::new(settings.seed),
@@ -233,7 +237,7 @@ impl Cluster {
             members: Vec::new(),
             network: Network::new(settings.link),
             streams: Streams::new(settings.kernel),
-            history: History::default(),
+            history,
             transcript: Transcript::new(settings.keep_lines),
             payloads: Payloads::default(),
             unreliable: UnreliableCopies::default(),
@@ -413,6 +417,7 @@ impl Cluster {
             to: to.map(|to| vec![to]).or(subset),
             ordered: !m.oob && !m.unreliable && !bypasses_order,
             reliable: !m.unreliable,
+            no_fc: message.has(Flags::NO_FC),
             loopback: m.loopback,
             size: payloads::size(&message),
             sync: sync.as_ref().map(|s| (s.level, s.timeout)).or(flagged),

@@ -140,6 +140,7 @@ impl Scene {
             to: None,
             ordered: !oob,
             reliable: true,
+            no_fc: false,
             loopback: true,
             size: payload::SMALLEST,
             sync: None,

@@ -297,6 +297,7 @@ pub(crate) mod made {
             to: to.map(|l| vec![id(l)]),
             ordered: true,
             reliable: true,
+            no_fc: false,
             loopback: true,
             size: 100,
             sync: None,

@@ -6,8 +6,9 @@ use super::faults::Faults;
 use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
+use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
 use rgroups_core::{Primacy, Time, Trace, Uuid, View, ViewId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// For so long a member trusted a view.
@@ -149,8 +150,38 @@ fn two_at_a_time(h: &History, trust: &[Trust]) -> Vec<Violation> {
     found
 }
 
-/// P2, for `keep_majority`: each primary view has more than half of those members of the one before that
-/// did not leave, and a greater number. Where a quorum of processes begins anew, and none of them was
+/// Whether the policy lets `next` succeed a primary view with these `voters`, oldest first.
+fn may_succeed(h: &History, voters: &[Uuid], next: &[Uuid]) -> bool {
+    let kept = voters.iter().filter(|m| next.contains(m)).count();
+    match (h.primary.policy, voters) {
+        (PrimaryPolicy::KeepMajority, _) => kept * 2 > voters.len(),
+        (PrimaryPolicy::StaticQuorum, _) => next.len() >= h.primary.quorum as usize,
+        (PrimaryPolicy::KeepOldest, []) => false,
+        (PrimaryPolicy::KeepOldest, [oldest, others @ ..]) => match next.contains(oldest) {
+            true => kept > 1 || others.len() <= 1,
+            false => others.len() > 1 && kept == others.len(),
+        },
+    }
+}
+
+/// The members of `view` that `counts` accepts, oldest first.
+fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
+    view.members.iter().copied().filter(|m| counts(*m)).collect()
+}
+
+/// The periods in which a member accepts no send, because it is not sure to be in the primary view.
+pub(super) fn refusals(h: &History) -> Vec<(Life, Time, Time)> {
+    let mut since: BTreeMap<Life, Time> = BTreeMap::new();
+    let mut periods = Vec::new();
+    for t in trust(h).iter().filter(|_| h.primary.minority != Minority::Report) {
+        let from = since.insert(t.life, t.to).unwrap_or(Time::ZERO);
+        periods.extend((from < t.from).then_some((t.life, from, t.from)));
+    }
+    periods
+}
+
+/// P2: each primary view has a greater number than the one before, and enough of its members that did
+/// not leave to satisfy the policy. Where a quorum of processes begins anew, and none of them was
 /// ever in a primary view, a new chain begins.
 fn broken_chain(h: &History) -> Vec<Violation> {
     let formed = formed(h);
@@ -168,11 +199,12 @@ fn broken_chain(h: &History) -> Vec<Violation> {
         let before = if two_chains { related } else { last };
         // Who is in the view agreed to it as a member, also if it left before the last of them agreed.
         let installed = first_installed(h, next.id).unwrap_or(*at);
-        let counts = |m: &&Uuid| !left_before(m, if next.contains(**m) { installed } else { *at });
-        let base: BTreeSet<Uuid> = before.members.iter().filter(counts).copied().collect();
+        let base =
+            voters(before, |m| !left_before(&m, if next.contains(m) { installed } else { *at }));
         let stay = base.iter().filter(|m| next.contains(**m)).count();
         tally::checked("P2", 1);
-        if next.id.id <= before.id.id || (stay * 2 <= base.len() && !base.is_empty()) {
+        if next.id.id <= before.id.id || (!may_succeed(h, &base, &next.members) && !base.is_empty())
+        {
             let text = format!(
                 "view {} follows view {} with {stay} of its {} members",
                 next.id.id,
@@ -195,10 +227,11 @@ fn first_installed(h: &History, view: ViewId) -> Option<usize> {
 pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     let rest = h.phase(Phase::AtRest)?;
     let alive = alive_at(h, rest);
-    let survivors: BTreeSet<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
+    let survivors: Vec<Uuid> = alive.iter().map(|l| h.id(*l)).collect();
     let quorum = members as usize / 2 + 1;
     let last = trust(h).iter().filter(|t| alive.contains(&t.life)).map(|t| t.view).max();
-    if last.is_none() && survivors.len() < quorum {
+    let needs_quorum = last.is_none() || h.primary.policy == PrimaryPolicy::StaticQuorum;
+    if needs_quorum && survivors.len() < quorum {
         return Some(Limit::LostMajority);
     }
     let mut views: Vec<Arc<View>> =
@@ -216,19 +249,12 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
             && last_view.is_some_and(|(_, v)| v.members.iter().any(|m| survivors.contains(m)))
             && faults.none_in(h.facts[asked].at, h.facts[end].at)
     };
-    let is_lost = |v: &View| {
-        let voters = v.members.iter().filter(|m| !resigned(**m)).count();
-        v.members.iter().filter(|m| survivors.contains(m)).count() * 2 <= voters
-    };
-    // A view that is no majority of the last primary one was never a candidate.
+    let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !resigned(m)), &survivors);
+    // A view that could not succeed the last primary one was never a candidate.
     let base = views.iter().find(|v| Some(v.id) == last);
-    let is_candidate = |v: &View| match base {
-        Some(base) => {
-            let left = |m: Uuid| h.life_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
-            let voters = base.members.iter().filter(|m| v.contains(**m) || !left(**m)).count();
-            base.members.iter().filter(|m| v.contains(**m)).count() * 2 > voters
-        }
-        None => true,
+    let left = |m: Uuid| h.life_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
+    let is_candidate = |v: &View| {
+        base.is_none_or(|b| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members))
     };
     views.iter().any(|v| is_candidate(v) && is_lost(v)).then_some(Limit::LostMajority)
 }
@@ -292,6 +318,26 @@ mod tests {
         install(&mut h, C, 4, C, &[C]);
         says(&mut h, C, 4, C, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
+    }
+
+    #[test]
+    fn p2_follows_the_configured_policy() {
+        use PrimaryPolicy::{KeepOldest, StaticQuorum};
+        for (policy, quorum, next, allowed) in [
+            (StaticQuorum, 2, &[B, C][..], true),
+            (StaticQuorum, 3, &[B, C], false),
+            (KeepOldest, 2, &[B, C], true),
+            (KeepOldest, 2, &[A, C], true),
+            (KeepOldest, 2, &[A], false),
+            (KeepOldest, 2, &[B], false),
+        ] {
+            let mut h = together();
+            (h.primary.policy, h.primary.quorum) = (policy, quorum);
+            says(&mut h, A, 3, A, 1);
+            install(&mut h, next[0], 4, next[0], next);
+            says(&mut h, next[0], 4, next[0], 1);
+            assert_eq!(check(&h, 3).is_empty(), allowed, "{policy:?} {next:?}");
+        }
     }
 
     #[test]

@@ -357,6 +357,7 @@ mod tests {
             to: None,
             ordered: true,
             reliable: true,
+            no_fc: false,
             loopback: true,
             size: 100,
             sync: Some((SyncLevel::OnDeliver, timeout)),

@@ -204,11 +204,13 @@ fn was_unheard(h: &History, s: Uuid, survivors: &[Life], until: Time) -> bool {
         // Of a large one only the beginning may have left.
         if let What::Resolved(m, SendResult::Sent) = f.what
             && h.message(m).to.is_none()
+            && h.message(m).reliable
         {
             multicasts.insert(m);
         }
         if let What::Delivered { message, from, multicast: true } = f.what
             && from == s
+            && h.message(message).reliable
         {
             multicasts.insert(message);
             if f.life.is_some_and(|l| survivors.contains(&l)) {
@@ -337,7 +339,9 @@ fn delivered(h: &History, p: &Passage, s: Uuid) -> BTreeSet<MessageId> {
     h.facts_of(p.life)
         .take_while(|(i, _)| *i < p.at)
         .filter_map(|(_, f)| match f.what {
-            What::Delivered { message, from, multicast: true } if from == s => Some(message),
+            What::Delivered { message, from, multicast: true } if from == s => {
+                Some(message).filter(|m| h.message(*m).reliable)
+            }
             _ => None,
         })
         .collect()

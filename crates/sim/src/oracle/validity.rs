@@ -187,7 +187,7 @@ impl<'a> Promises<'a> {
         // What was frozen or cut off a moment ago has a backlog.
         const AFTERMATH: Duration = Duration::from_secs(1);
         let h = self.h;
-        let waits = waits(h);
+        let (waits, refusals) = (waits(h), super::primary::refusals(h));
         let time = |position: usize| h.facts.get(position).map_or(Time(u64::MAX), |f| f.at);
         let mut found = Vec::new();
         for (m, accepted) in self.accepted {
@@ -201,6 +201,9 @@ impl<'a> Promises<'a> {
             let senders = self.senders(*m, *accepted, h.facts.len());
             let waits = waits.iter().filter(|w| senders.contains(&w.of)).map(|w| (w.from, w.to));
             let faults = faults.spans().iter().map(|s| (s.from, s.to + aftermath));
+            // A synchronous send counts from the call, but is accepted only in a primary view.
+            let outside = refusals.iter().filter(|r| r.0 == sent.sender && sent.sync.is_some());
+            let waits = waits.chain(outside.map(|r| (r.1, r.2)));
             let delays: Vec<(Time, Time)> = waits.chain(faults).filter(|d| d.1 >= at).collect();
             for to in self.addressees(*m, *accepted) {
                 let fetches = self.transfers.fetches_of(to).map(|f| (time(f.start), time(f.end)));

@@ -16,9 +16,13 @@ const CONTROL_BYTES: u64 = 20_000;
 #[must_use]
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
+    let state_window = h.facts.iter().find_map(|f| match f.what {
+        What::StateUnread { window, .. } => Some(window),
+        _ => None,
+    });
     for f in &h.facts {
         if let (Some(life), What::Windows(list)) = (f.life, &f.what) {
-            found.extend(list.iter().filter_map(|g| too_full(h, c, w, life, g)));
+            found.extend(list.iter().filter_map(|g| too_full(h, c, w, state_window, life, g)));
         }
     }
     for (_, life, from, bytes, exempt) in exclusions::unread(h) {
@@ -33,6 +37,7 @@ fn too_full(
     h: &History,
     c: &Conditions,
     w: &Windows,
+    state_window: Option<u64>,
     life: Life,
     g: &WindowGauge,
 ) -> Option<Violation> {
@@ -41,7 +46,10 @@ fn too_full(
         WindowKind::UnicastSend => true,
         WindowKind::UnicastReceive => false,
     };
-    let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES;
+    // Streamed states and messages flagged NO_FC have bounds of their own.
+    let state = state_window.filter(|_| g.kind == WindowKind::UnicastSend).unwrap_or(0);
+    let no_fc = h.no_fc_bytes(if sends { h.id(life) } else { g.peer });
+    let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
     let too_many = sends && g.messages > w.messages + CONTROL_MESSAGES;
     // Receivers of unicasts have a limit of their own, far above.
     let bounded = g.kind != WindowKind::UnicastReceive;
@@ -67,7 +75,7 @@ fn too_much(
     bytes: u64,
     exempt: Option<Limit>,
 ) -> Option<Violation> {
-    let limit = 2 * (2 * w.bytes + 2 * c.largest_message);
+    let limit = 2 * (2 * w.bytes + 2 * c.largest_message) + h.no_fc_bytes(from);
     tally::violates("F2", bytes <= limit, exempt).then(|| {
         let (who, from) = (h.name(life), h.name_of(from));
         Violation::new("F2", format!("{who}: {bytes} unread bytes of {from}, limit {limit}"))

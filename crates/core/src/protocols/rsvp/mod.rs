@@ -224,6 +224,10 @@ impl Protocol for Rsvp {
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
         match q {
             Query::Syncs => Some(Answer::Syncs(self.syncs.len() as u64)),
+            Query::SyncDefaults => Some(Answer::SyncDefaults {
+                level: self.default_level(),
+                timeout: self.config.timeout,
+            }),
             // No id is free: everything waits, so that the order is kept.
             Query::Room { .. } if self.syncs.len() >= MAX_OUTSTANDING => {
                 Some(Answer::Room(Room { limited_by: self.missing_longest(), ..Room::default() }))

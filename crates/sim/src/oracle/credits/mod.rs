@@ -70,11 +70,12 @@ fn within_bounds(
 /// the first view of a pair or while the receiver's own calls wait.
 fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
     const POOLS: u64 = 2;
-    let limit = POOLS * 2 * (c.max_credits + c.largest_message);
+    let limit = |from| POOLS * 2 * (c.max_credits + c.largest_message) + h.no_fc_bytes(from);
     let samples = exclusions::unread(h).into_iter();
-    let over =
-        samples.filter(|(.., bytes, exempt)| tally::violates("E7", *bytes <= limit, *exempt));
+    let over = samples
+        .filter(|(.., from, bytes, exempt)| tally::violates("E7", *bytes <= limit(*from), *exempt));
     over.map(|(i, life, from, bytes, _)| {
+        let limit = limit(from);
         let (who, from, at) = (h.name(life), h.name_of(from), h.facts[i].at);
         let text = format!("{who} at {at}: {bytes} unread bytes of {from}, limit {limit}");
         Violation::new("E7", text)
