@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Scenarios that still fail, with the invariants that they violate. Remove a line with its fix.
-const KNOWN_FAILING: &[(&str, &str)] = &[("state-exceeds-window-bytes", "F1")];
+const KNOWN_FAILING: &[(&str, &str)] = &[];
 
 #[test]
 fn saved_scenarios_pass_unless_known_to_fail() {

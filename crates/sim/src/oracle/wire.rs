@@ -7,7 +7,7 @@ use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
 use rgroups_core::app::SendResult;
 use rgroups_core::event::WindowKind;
-use rgroups_core::{Duration, Time, Trace, Uuid, View};
+use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks C12 to C16.
@@ -106,6 +106,8 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut due, mut again) = (0, 0);
+    // Senders whose NO_FC messages have overrun the NAKACK4 window of a receiver.
+    let mut overran: BTreeSet<Uuid> = BTreeSet::new();
     let counted = |exempt: bool| {
         u64::from(tally::violates("C14", false, exempt.then_some(Limit::RedundantRetransmissions)))
     };
@@ -117,6 +119,14 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             What::View(v) => {
                 current.insert(life, v);
                 joined.entry(h.id(life)).or_insert(f.at);
+            }
+            What::Trace(Trace::Dropped { why: DropReason::OverLimit, from: Some(sender) })
+                if c.windows.is_some() && h.no_fc_bytes(*sender) > 0 =>
+            {
+                overran.insert(*sender);
+            }
+            What::Trace(Trace::Retransmitted { of, .. }) if overran.contains(of) => {
+                again += counted(true);
             }
             What::Trace(Trace::Multicast { seqno }) if i < from => {
                 before.insert((h.id(life), None), *seqno);
