@@ -47,7 +47,7 @@ use rgroups_core::plan::{ProtocolConfig, StackPlan};
 use rgroups_core::wire::{self, Flags, Hints};
 use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, View, ViewId, app};
 pub use state::{Provision, StateEnded};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -193,6 +193,8 @@ pub struct Cluster {
     history: History,
     transcript: Transcript,
     payloads: Payloads,
+    /// Messages whose send call has not returned.
+    pending_sends: BTreeSet<MessageId>,
     unreliable: UnreliableCopies,
     traffic: Option<Traffic>,
     coverage: Coverage,
@@ -240,6 +242,7 @@ impl Cluster {
             history,
             transcript: Transcript::new(settings.keep_lines),
             payloads: Payloads::default(),
+            pending_sends: BTreeSet::new(),
             unreliable: UnreliableCopies::default(),
             traffic: None,
             coverage: Coverage::default(),
@@ -397,8 +400,16 @@ impl Cluster {
             message.hints |= Hints::DONT_LOOPBACK;
         }
         let plan = &self.settings.plan;
-        let bypasses_order =
-            multicast && message.has(Flags::NO_TOTAL_ORDER) && plan.find("SEQUENCER").is_some();
+        // Calls that overlap have no order, and NO_FC passes those that wait for credit.
+        let overlaps = |earlier: &MessageId| {
+            let earlier = self.history.message(*earlier);
+            earlier.sender == sender && earlier.to.is_none() == multicast
+        };
+        let bypasses_order = match multicast && plan.find("SEQUENCER").is_some() {
+            true => message.has(Flags::NO_TOTAL_ORDER),
+            false => message.has(Flags::NO_FC) && self.pending_sends.iter().any(overlaps),
+        };
+        self.pending_sends.insert(id);
         // The flag alone makes a send synchronous, with the settings of RSVP.
         let flagged = match plan.find("RSVP") {
             Some(ProtocolConfig::Rsvp(rsvp))
@@ -509,6 +520,9 @@ impl Cluster {
     }
 
     fn record(&mut self, life: Option<Life>, what: What) {
+        if let What::Resolved(message, _) = &what {
+            self.pending_sends.remove(message);
+        }
         if !self.settings.history {
             return;
         }

@@ -11,8 +11,8 @@ type Shape = (Uuid, bool, Kind, usize);
 
 /// See [`SentMessage::size`](crate::history::SentMessage::size).
 pub(super) fn size(message: &Message) -> usize {
-    /// The source address and the RSVP header are added before the message is encoded.
-    const ADDED: usize = 32;
+    /// Room for the addresses and RSVP headers that are added before the message is encoded.
+    const ADDED: usize = 128;
     match message.body {
         Body::Object(_) | Body::Composite(_) => message.encoded_len() + ADDED,
         _ => message.length(),

@@ -256,7 +256,14 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     let is_candidate = |v: &View| {
         base.is_none_or(|b| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members))
     };
-    views.iter().any(|v| is_candidate(v) && is_lost(v)).then_some(Limit::LostMajority)
+    if views.iter().any(|v| is_candidate(v) && is_lost(v)) {
+        return Some(Limit::LostMajority);
+    }
+    // Survivors of two chains must succeed the last view of both.
+    let chains = Chains::of(h);
+    let of_survivors: Vec<usize> =
+        alive.iter().filter_map(|l| chains.at(*l, h.facts[rest].at)).collect();
+    of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Limit::QuorumRestart)
 }
 
 fn has_asked_to_leave(h: &History, life: Life, end: usize) -> bool {

@@ -130,6 +130,11 @@ fn unlisted(h: &History, c: &Conditions) -> BTreeMap<(Pool, Life), Time> {
         let Some(life) = f.life else { continue };
         let pools = match &f.what {
             What::Calls(_) => BOTH,
+            // A map begins with a state, and then compares its replica in total order.
+            What::FetchesState(..) if c.ordered => {
+                shared.get_or_insert(f.at);
+                &[]
+            }
             What::CarriedOut(..) | What::StateRequested(_) | What::FetchesState(..) => {
                 &[Pool::Unicast]
             }
