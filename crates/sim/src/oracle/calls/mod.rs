@@ -10,8 +10,9 @@ use super::{Conditions, Limit, Violation, primary, tally};
 use crate::cluster::{Errand, has_taken_effect, number};
 use crate::connections::Life;
 use crate::history::{Given, History, MadeCall, Phase, What};
+use rgroups_core::protocols::primary::Minority;
 use rgroups_core::rpc::{Row, Status, Wait};
-use rgroups_core::{Duration, OpId, SendRefusal, SendResult, Time, Trace, Uuid, View};
+use rgroups_core::{Duration, OpId, Primacy, SendRefusal, SendResult, Time, Trace, Uuid, View};
 use rows::Ended;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,7 +118,10 @@ fn refused(h: &History, c: &Course<'_>, result: &SendResult) -> Option<Violation
         let mut member = false;
         known.any(|(i, f)| {
             member |= matches!(f.what, What::View(_)) && i < c.began;
+            let minority =
+                matches!(f.what, What::Trace(Trace::Primary { primacy: Primacy::No, .. }));
             matches!(f.what, What::LeaveAsked | What::Rejoining(_))
+                || minority && h.primary.minority == Minority::Leave
         }) || !member
     };
     let sound = match result {
