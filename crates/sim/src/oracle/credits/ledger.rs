@@ -95,6 +95,12 @@ impl<'a> Ledger<'a> {
         self.delivered.get(&(m, life)).copied()
     }
 
+    /// Whether `life` took a state that includes the message. The message itself may have arrived too.
+    pub(super) fn is_in_state(&self, m: MessageId, life: Life) -> bool {
+        let mut facts = self.h.facts_of(life);
+        facts.any(|(_, f)| matches!(&f.what, What::StateTaken(state) if state.contains(&m)))
+    }
+
     /// What a message costs: its fragments cost the floor at least.
     pub(super) fn cost(&self, m: MessageId) -> u64 {
         let size = self.h.message(m).size as u64;

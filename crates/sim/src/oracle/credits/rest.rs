@@ -105,7 +105,10 @@ fn uncharged(h: &History, ledger: &Ledger<'_>, p: &Pair<'_>, begun: &Begun) -> u
         all.filter(|s| s.at <= begun.sender)
     };
     let delivered = |s: &Sent| ledger.delivered(s.message, p.receiver);
-    let late = before().filter(|s| delivered(s).is_some_and(|at| at >= begun.receiver));
+    let late = before().filter(|s| match delivered(s) {
+        Some(at) => at >= begun.receiver,
+        None => ledger.is_in_state(s.message, p.receiver),
+    });
     late.map(|s| ledger.cost(s.message)).sum::<u64>()
         + ledger.one_in_pieces(before().filter(|s| delivered(s).is_none()))
 }
