@@ -45,6 +45,9 @@ pub(super) fn waits(h: &History) -> Vec<Wait> {
     waits
 }
 
+/// A sender and its destinations; `None` for multicasts.
+type Stream<'a> = (Life, Option<&'a [Uuid]>);
+
 /// Who is owed which message.
 pub(super) struct Promises<'a> {
     h: &'a History,
@@ -58,7 +61,7 @@ pub(super) struct Promises<'a> {
     /// Where a member raised `TailUnknown` or `NotSynchronous`.
     disagreements: Vec<(Life, usize)>,
     /// The first and last ordered message of each sender and destination.
-    streams: BTreeMap<(Life, Option<&'a [Uuid]>), (MessageId, MessageId)>,
+    streams: BTreeMap<Stream<'a>, (MessageId, MessageId)>,
     /// Multicasts go through the sequencer.
     in_total_order: bool,
 }
