@@ -38,7 +38,9 @@ pub enum Event {
     /// With NAKACK4 (`udp-new`, `tcp-new`) the survivors cannot give each other messages. They compare
     /// what they have delivered, and all of them get this event if it differs. In total order, the
     /// messages of a removed sequencer include those that it ordered for other members.
-    /// A Java member that survives the sequencer may deliver those in a different order.
+    /// A Java member that survives the sequencer may deliver those in a different order. With NAKACK4,
+    /// the ordered messages of any other removed member are not compared, and may differ without
+    /// this event.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

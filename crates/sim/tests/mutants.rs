@@ -110,7 +110,7 @@ fn what_is_delivered_while_a_synchronous_view_waits_is_noticed() {
 
 #[test]
 fn a_fragmented_message_that_a_merge_tears_apart_is_noticed() {
-    let task = Task { vsync: true, ..Task::new(Profile::Partition, 5) };
+    let task = Task { vsync: true, payloads: true, ..Task::new(Profile::Partition, 5) };
     assert!(caught_in(Mutant::FragmentsNotRepeated, task));
 }
 

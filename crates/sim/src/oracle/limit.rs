@@ -46,6 +46,16 @@ limits! {
     LostSequencerTail = "lost-sequencer-tail",
     /// A member raised `NotSynchronous`.
     UnsynchronizedView = "unsynchronized-view",
+    /// A merge removed a member, and the other subgroups cannot be asked about its tail.
+    TailInMerge = "tail-of-a-member-removed-by-a-merge",
+    /// The survivors did not receive a removed member's multicasts from the same point on.
+    TailWithoutCommonStart = "tail-without-a-common-start",
+    /// A multicast was ordered before a merge on one side, and again after it.
+    OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
+    /// The view has a Java member.
+    JavaMembers = "java-members",
+    /// The member skipped a view, and delivers what was ordered in it one view later.
+    SkippedView = "ordered-in-a-skipped-view",
     /// A member raised `NotUniform`.
     NonUniformDelivery = "non-uniform-delivery",
     /// The message was sent before the receiver joined or merged.

@@ -20,6 +20,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     let end = h.phase(Phase::End);
     let mut last: BTreeMap<Life, &[WindowGauge]> = BTreeMap::new();
+    let mut assembling: BTreeMap<Life, u64> = BTreeMap::new();
     let mut buffered: BTreeMap<Life, u64> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
@@ -31,7 +32,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
                 }
                 buffered.insert(life, list.iter().map(|g| g.bytes).sum());
             }
-            What::Assembling(bytes) => *buffered.entry(life).or_default() += bytes,
+            What::Assembling(bytes) => {
+                *buffered.entry(life).or_default() += bytes;
+                if end.is_some_and(|e| i < e) {
+                    assembling.insert(life, *bytes);
+                }
+            }
             // The last part of a sample.
             What::Unread(list) => {
                 let unread: u64 = list.iter().map(|(_, bytes)| bytes).sum();
@@ -44,6 +50,14 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(handles(h, c));
     if let Some(end) = end {
         for life in super::convergence::alive_at(h, end) {
+            if let Some(bytes) = assembling.get(&life).filter(|bytes| **bytes > 0) {
+                found.push(by(
+                    h,
+                    "F3",
+                    life,
+                    &format!("keeps {bytes} bytes of orphaned fragments"),
+                ));
+            }
             let Some(list) = last.get(&life) else { continue };
             ["F3", "F4"].into_iter().for_each(|i| tally::checked(i, list.len()));
             found.extend(empty(h, life, list));
@@ -190,6 +204,14 @@ mod tests {
     fn a_buffer_that_is_not_empty_at_the_end_breaks_f3() {
         let mut h = together();
         push(&mut h, A, What::Windows(vec![gauge(B, 10, 1)]));
+        phase(&mut h, Phase::End);
+        assert_eq!(found(&h), ["F3"]);
+    }
+
+    #[test]
+    fn fragments_that_are_kept_at_the_end_break_f3() {
+        let mut h = together();
+        push(&mut h, A, What::Assembling(100));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F3"]);
     }

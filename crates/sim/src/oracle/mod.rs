@@ -130,9 +130,11 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(observability::check(h));
     found.extend(states::check(h));
     found.extend(delivery::check(h, c));
-    found.extend(tails::check(seen));
+    found.extend(tails::check_deliveries(seen, c));
+    found.extend(tails::check_events(installed, c));
     found.extend(sync::check(installed, c));
     found.extend(synchrony::check(h, c));
+    found.extend(synchrony::check_events(installed, c));
     if c.ordered {
         found.extend(order::check(h));
         found.extend(sequencer::check(seen, c));

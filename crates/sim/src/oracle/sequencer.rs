@@ -11,7 +11,7 @@ use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, delivery, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
-use rgroups_core::{Time, Trace, View, ViewId, tag};
+use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
             continue;
         }
         let (mut before, mut within) = (BTreeSet::new(), BTreeSet::new());
-        let mut limit = (!tag::repairs_tails(h.id(life))).then_some(Limit::NoTailRepair);
+        let mut limit = None;
         for (i, f) in h.facts_of(life).take_while(|(i, _)| *i < pair[1].0) {
             match &f.what {
                 What::Delivered { message, multicast: true, .. } if is_ordered(h, *message) => {
@@ -84,7 +84,7 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
                     }
                 }
                 What::Trace(Trace::TailUnknown { .. }) if i > pair[0].0 => {
-                    limit = limit.or(Some(Limit::UnknownTail))
+                    limit = Some(Limit::UnknownTail);
                 }
                 _ => {}
             }

@@ -1,114 +1,182 @@
-//! C11b: with view synchrony, members that install the same two views one after the other have delivered
-//! the same multicasts in between, of every sender; unless one of them said that the change was not
-//! synchronous, which on a quiet network only a member that does not want it is a reason for.
+//! C11b: with view synchrony, members that install the same two consecutive views deliver the same
+//! reliable multicasts between them, also if the first is a merged view, or raise `NotSynchronous`.
 //!
-//! A member that came into the first of the two views from elsewhere than the other, a joiner or one
-//! that a merge brought, is held against it only with what was sent in that view: what is older may
-//! have been delivered there, in part or whole, before. And who was not in the view in which a message
-//! of several fragments was sent, or was apart from its sender since, may have got only the rest of them, and
-//! does not deliver it. In total order
-//! a merge may have a message ordered a second time: who had it before does not lack it. Nor does who was
-//! given it in a state.
+//! The event is checked too, as `C11b/event`: it is a violation unless deliveries differed or a
+//! documented limit applied. Every synchronous view change counts as a case.
 
-use super::{Conditions, Violation};
+use super::convergence::alive_at;
+use super::faults::Faults;
+use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
-use crate::history::{History, MessageId, What};
+use crate::history::{Fact, History, MessageId, Phase, What};
 use rgroups_core::{Trace, View, ViewId, tag};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// One member's time in a view that another one followed.
 struct Stay {
     life: Life,
-    /// Where it began.
-    since: usize,
-    /// The view before.
-    came_from: Option<ViewId>,
+    /// The positions at which it installed `view` and `next`.
+    span: Range<usize>,
     view: Arc<View>,
-    next: Arc<View>,
+    /// `None` for the last view of a member.
+    next: Option<Arc<View>>,
+    /// The member raised `NotSynchronous` for `view` or `next`.
+    told: bool,
     delivered: BTreeSet<MessageId>,
 }
 
 /// Checks C11b.
 #[must_use]
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut by_views: BTreeMap<(ViewId, ViewId), Vec<Stay>> = BTreeMap::new();
-    for stay in h.all_lives().flat_map(|l| stays(h, l)) {
-        by_views.entry((stay.view.id, stay.next.id)).or_default().push(stay);
+    let stays: Vec<Stay> = h.all_lives().flat_map(|l| stays(h, l)).collect();
+    if stays.is_empty() {
+        return Vec::new();
     }
-    if by_views.is_empty() {
-        return found;
+    // Members that are still in a view when the run ends have delivered all that they will.
+    let alive = h.phase(Phase::End).map(|end| alive_at(h, end)).unwrap_or_default();
+    let mut by_views: BTreeMap<(ViewId, Option<ViewId>), Vec<&Stay>> = BTreeMap::new();
+    for stay in stays.iter().filter(|s| s.next.is_some() || alive.contains(&s.life)) {
+        let next = stay.next.as_ref().map(|v| v.id);
+        by_views.entry((stay.view.id, next)).or_default().push(stay);
     }
     let sent_in = sent_in(h);
+    let mut found = Vec::new();
     for together in by_views.values() {
-        let Some((first, others)) = together.split_first() else { continue };
-        found.extend(others.iter().find_map(|s| difference(h, c, first, s, &sent_in)));
-    }
-    if c.calm {
-        found.extend(unfounded(h));
+        for (i, a) in together.iter().enumerate() {
+            found.extend(together[..i].iter().filter_map(|b| difference(h, c, a, b, &sent_in)));
+        }
     }
     found
+}
+
+/// Checks `NotSynchronous` events. Views must be where the stack installed them.
+pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
+    let stays: Vec<Stay> = h.all_lives().flat_map(|l| stays(h, l)).collect();
+    let faults = Faults::of(h);
+    stays.iter().filter_map(|stay| false_event(h, c, &faults, stay, &stays)).collect()
 }
 
 fn is_synchronous(v: &View) -> bool {
     v.members.iter().all(|m| tag::synchronizes(*m))
 }
 
-/// On a quiet network nobody has a reason to say that a change is not synchronous.
-fn unfounded(h: &History) -> Vec<Violation> {
-    let said = h.facts.iter().enumerate().filter_map(|(i, f)| match &f.what {
-        What::Trace(Trace::NotSynchronous { view }) => Some((i, f.life?, *view)),
-        _ => None,
-    });
-    let all_want = |i: usize, life, view| {
-        let next = h.views_of(life).into_iter().find(|(at, v)| *at > i && v.id == view);
-        next.is_some_and(|(_, v)| is_synchronous(&v))
-    };
-    let wrong = said.filter(|(i, life, view)| all_want(*i, *life, *view));
-    wrong
-        .map(|(_, life, view)| {
-            let text = format!("{} went to view {} alone", h.name(life), view.id);
-            Violation::new("C11b", text)
-        })
-        .collect()
+/// The position at which `life` raised `NotSynchronous` for `view`.
+fn event(h: &History, life: Life, view: ViewId) -> Option<usize> {
+    let names_it =
+        |what: &What| matches!(what, What::Trace(Trace::NotSynchronous { view: v }) if *v == view);
+    h.facts_of(life).find(|(_, f)| names_it(&f.what)).map(|(i, _)| i)
 }
 
-/// The synchronous views that a member was in, but for those that began or ended otherwise.
+/// Checks the `NotSynchronous` for the view of `stay`, or counts whether one would be accepted.
+fn false_event(
+    h: &History,
+    c: &Conditions,
+    faults: &Faults,
+    stay: &Stay,
+    all: &[Stay],
+) -> Option<Violation> {
+    let (life, view) = (stay.life, &stay.view);
+    let views = h.views_of(life);
+    let (entered, previous) = views.iter().rfind(|(i, _)| *i < stay.span.start)?;
+    let raised = event(h, life, view.id);
+    let peers = || all.iter().filter(|s| s.view.id == view.id && s.life != life);
+    let before =
+        |s: &&Stay| s.next.as_ref().is_some_and(|v| v.id == view.id) && s.view.id == previous.id;
+    let own_before = all.iter().filter(before).find(|s| s.life == life);
+    let differed = |own: &Stay| {
+        all.iter().filter(before).any(|s| {
+            own.delivered
+                .symmetric_difference(&s.delivered)
+                .any(|m| h.message(*m).reliable && h.message(*m).loopback)
+        })
+    };
+    let earlier = |m: &MessageId| delivered_before(h, life, *m, stay.span.start);
+    let holds = raised.is_none()
+        || own_before.is_some_and(differed)
+        || peers().any(|s| s.delivered.iter().any(earlier));
+
+    let at = raised.unwrap_or(stay.span.start).min(stay.span.start);
+    let members: Vec<Life> = view.members.iter().filter_map(|m| h.life_of(*m)).collect();
+    let (since, until) = (waited_since(h, life, view.id, *entered, at), h.facts[at].at);
+    let previous_of = |l: Life| {
+        let views = h.views_of(l).into_iter().map(|(_, v)| v.id);
+        views.take_while(|id| id.id < view.id.id).last()
+    };
+    let own = h.id(life);
+    let came_from_elsewhere = || {
+        let same_side = members.iter().filter(|l| view.together(own, h.id(**l)));
+        same_side.filter_map(|l| previous_of(*l)).any(|id| id != previous.id)
+    };
+    let went_elsewhere =
+        || members.iter().any(|l| h.views_of(*l).iter().all(|(_, v)| v.id != view.id));
+    let tail_unknown = || {
+        let is_event = |f: &Fact| matches!(f.what, What::Trace(Trace::TailUnknown { .. }));
+        h.facts
+            .get(*entered..at)
+            .unwrap_or_default()
+            .iter()
+            .any(|f| f.life == Some(life) && is_event(f))
+    };
+    let timed_out = until >= since + NEARLY_A_SECOND;
+    let follows_merge = || views.iter().any(|(i, v)| *i <= stay.span.start && v.is_merge());
+    let limit = if raised.is_some_and(|i| i > stay.span.start) {
+        // The author need not deliver it: it may want no copy, or depart first.
+        (c.ordered && follows_merge()).then_some(Limit::OrderedOnBothSides)
+    } else if timed_out && was_unreachable(h, faults, &members, since, until) {
+        Some(Limit::UnsynchronizedView)
+    } else if timed_out && went_elsewhere() || came_from_elsewhere() {
+        Some(Limit::ConcurrentViews)
+    } else if tail_unknown() {
+        Some(Limit::UnknownTail)
+    } else {
+        None
+    };
+    tally::violates("C11b/event", holds, limit).then(|| {
+        let (who, view) = (h.name(life), view.id.id);
+        Violation::new(
+            "C11b",
+            format!("{who} raised NotSynchronous for view {view} without a reason"),
+        )
+    })
+}
+
+/// Whether the member entered its view without having installed the one before it.
+fn skipped_a_view(h: &History, stay: &Stay) -> bool {
+    let views = h.views_of(stay.life);
+    let Some((_, previous)) = views.iter().rfind(|(i, _)| *i < stay.span.start) else {
+        return false;
+    };
+    match stay.view.is_merge() {
+        true => stay.view.subgroups.iter().all(|subgroup| subgroup.id != previous.id),
+        false => previous.id.id + 1 < stay.view.id.id,
+    }
+}
+
+fn delivered_before(h: &History, life: Life, m: MessageId, end: usize) -> bool {
+    let mut before = h.facts_of(life).take_while(|(i, _)| *i < end);
+    before.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
+}
+
+/// The synchronous views that a member was in.
 fn stays(h: &History, life: Life) -> Vec<Stay> {
     let views = h.views_of(life);
-    if !views.iter().any(|(_, v)| is_synchronous(v)) {
-        return Vec::new();
-    }
-    let alone: BTreeSet<ViewId> = h
-        .facts_of(life)
-        .filter_map(|(_, f)| match &f.what {
-            What::Trace(Trace::NotSynchronous { view }) => Some(*view),
-            _ => None,
-        })
-        .collect();
     let mut stays = Vec::new();
-    for (n, pair) in views.windows(2).enumerate() {
-        let (view, next) = (&pair[0].1, &pair[1].1);
-        let orderly = |v: &View| is_synchronous(v) && !alone.contains(&v.id);
-        if !orderly(view) || !orderly(next) {
-            continue;
-        }
-        let within = h.facts_of(life).filter(|(i, _)| (pair[0].0..pair[1].0).contains(i));
+    for (n, (start, view)) in views.iter().enumerate().filter(|(_, (_, v))| is_synchronous(v)) {
+        let next = views.get(n + 1);
+        let span = *start..next.map_or(h.facts.len(), |(i, _)| *i);
+        let within = h.facts_of(life).filter(|(i, _)| span.contains(i));
         let delivered = within.filter_map(|(_, f)| match f.what {
             What::Delivered { message, multicast: true, .. } => Some(message),
             _ => None,
         });
-        let came_from = n.checked_sub(1).map(|before| views[before].1.id);
-        let (view, next) = (Arc::clone(view), Arc::clone(next));
-        stays.push(Stay {
-            life,
-            since: pair[0].0,
-            came_from,
-            view,
-            next,
-            delivered: delivered.collect(),
-        });
+        let delivered = delivered.collect();
+        let next = next.map(|(_, v)| Arc::clone(v));
+        let reported = |v: &Arc<View>| !is_synchronous(v) || event(h, life, v.id).is_some();
+        let told = reported(view) || next.as_ref().is_some_and(reported);
+        stays.push(Stay { life, span, view: Arc::clone(view), next, told, delivered });
     }
     stays
 }
@@ -138,52 +206,65 @@ fn difference(
     b: &Stay,
     sent_in: &BTreeMap<MessageId, ViewId>,
 ) -> Option<Violation> {
-    let of_one_part = a.view.together(h.id(a.life), h.id(b.life));
-    let as_one = a.came_from.is_some() && a.came_from == b.came_from && of_one_part;
-    let counts = |m: &MessageId| {
+    // The limit under which `lacks` need not have delivered `m` in the view; `Err` if it has it in another way.
+    let excuse = |m: &MessageId, has: &Stay, lacks: &Stay| {
         let message = h.message(*m);
-        // Who wants no copy of its own has none, nor has the state that it gives.
-        let copies = message.loopback || !c.states && ![a.life, b.life].contains(&message.sender);
-        let sent_here = || sent_in.get(m) == Some(&a.view.id);
-        let lacks = if a.delivered.contains(m) { b } else { a };
-        let was_there = |view: &ViewId| {
-            let views = h.views_of(lacks.life);
-            let mut since = views.iter().skip_while(|(_, v)| v.id != *view);
-            let parted = |v: &View| v.reunites(h.id(lacks.life), h.id(message.sender));
-            since.next().is_some() && !since.any(|(at, v)| *at <= lacks.since && parted(v))
-        };
-        let in_part =
-            || message.size as u64 > c.frag_size && !sent_in.get(m).is_some_and(was_there);
-        let had_it = || {
-            let mut before = h.facts_of(lacks.life).take_while(|(i, _)| *i < lacks.since);
-            before.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == *m))
-        };
         let in_a_state = || {
-            h.facts_of(lacks.life)
-                .any(|(_, f)| matches!(&f.what, What::StateTaken(s) if s.contains(m)))
+            let taken = |f: &Fact| matches!(&f.what, What::StateTaken(s) if s.contains(m));
+            h.facts_of(lacks.life).any(|(_, f)| taken(f))
         };
-        let ordered_again = || c.ordered && !sent_here() && had_it();
-        message.reliable
-            && copies
-            && (as_one || sent_here())
-            && !in_part()
-            && !ordered_again()
-            && !in_a_state()
+        // A sender that wants no copy has none, and neither has a state that it provides.
+        let no_copy = !message.loopback && (c.states || lacks.life == message.sender);
+        if !message.reliable || no_copy || in_a_state() {
+            return Err(());
+        }
+        let joined = h.views_of(lacks.life).first().map(|(_, v)| Arc::clone(v));
+        let sent_before_join = joined.is_some_and(|first| {
+            let merged_since = || {
+                let views = h.views_of(lacks.life);
+                views.iter().any(|(i, v)| *i <= lacks.span.start && v.is_merge())
+            };
+            sent_in.get(m).is_none_or(|sent| sent.id < first.id.id) && !merged_since()
+        });
+        // A member that joins the sender's side directly is not sent the first fragments again.
+        let joined_midway = || {
+            let views = h.views_of(message.sender);
+            let since_sent =
+                views.iter().filter(|(_, v)| sent_in.get(m).is_none_or(|sent| v.id >= *sent));
+            let since_sent: Vec<&Arc<View>> =
+                since_sent.map(|(_, v)| v).filter(|v| v.id.id <= lacks.view.id.id).collect();
+            let last_without = since_sent.iter().rposition(|v| !v.contains(h.id(lacks.life)));
+            last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
+        };
+        let fragmented = message.size as u64 > c.frag_size;
+        Ok(if a.told || b.told {
+            Some(Limit::UnsynchronizedView)
+        } else if fragmented && (sent_before_join || joined_midway()) {
+            Some(Limit::SentBeforeJoin)
+        } else if c.ordered && skipped_a_view(h, has) {
+            Some(Limit::SkippedView)
+        } else if c.ordered && delivered_before(h, lacks.life, *m, lacks.span.start) {
+            // The event names the view in which the member met the message again.
+            let views = h.views_of(lacks.life);
+            let told = views.iter().any(|(_, v)| event(h, lacks.life, v.id).is_some());
+            told.then_some(Limit::OrderedOnBothSides)
+        } else {
+            None
+        })
     };
-    let m = a.delivered.symmetric_difference(&b.delivered).find(|m| counts(m))?;
-    let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
-    Some(Violation::new(
-        "C11b",
-        format!(
-            "between views {} and {} {} delivered #{} of {}, and {} did not",
-            a.view.id.id,
-            a.next.id.id,
-            h.name(has.life),
-            m.0,
-            h.name(h.message(*m).sender),
-            h.name(lacks.life)
-        ),
-    ))
+    let mut differences = a.delivered.symmetric_difference(&b.delivered).filter_map(|m| {
+        let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
+        Some((*m, has, lacks, excuse(m, has, lacks).ok()?))
+    });
+    let first = differences.next();
+    let worst = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);
+    let told = (a.told || b.told).then_some(Limit::UnsynchronizedView);
+    let violated = tally::violates("C11b", worst.is_none(), worst.map_or(told, |d| d.3));
+    let (m, has, lacks, _) = worst.filter(|_| violated)?;
+    let (has, lacks) = (h.name(has.life), h.name(lacks.life));
+    let (view, sender) = (a.view.id.id, h.name(h.message(m).sender));
+    let text = format!("in view {view} {has} delivered #{} of {sender}, and {lacks} did not", m.0);
+    Some(Violation::new("C11b", text))
 }
 
 #[cfg(test)]
@@ -221,7 +302,7 @@ mod tests {
     }
 
     fn found(h: &History) -> Vec<&'static str> {
-        names(&check(h, &conditions()))
+        names(&[check(h, &conditions()), check_events(h, &conditions())].concat())
     }
 
     #[test]
@@ -245,15 +326,16 @@ mod tests {
     }
 
     #[test]
-    fn who_says_that_it_goes_alone_is_not_held_to_it_where_the_network_is_a_reason() {
-        let mut h = trio();
-        let m = send(&mut h, A, None);
-        [A, B].into_iter().for_each(|l| deliver(&mut h, l, m));
-        let view = ViewId { id: 4, creator: h.id(A) };
-        push(&mut h, C, What::Trace(Trace::NotSynchronous { view }));
-        all_install(&mut h, 4);
-        assert!(check(&h, &Conditions { calm: false, ..conditions() }).is_empty());
-        assert_eq!(found(&h), ["C11b"], "on a quiet network");
+    fn the_event_is_accepted_only_if_deliveries_differed() {
+        for (receivers, expected) in [(&[A, B][..], &[][..]), (&[A, B, C], &["C11b"])] {
+            let mut h = trio();
+            let m = send(&mut h, A, None);
+            receivers.iter().for_each(|l| deliver(&mut h, *l, m));
+            let view = ViewId { id: 4, creator: h.id(A) };
+            push(&mut h, C, What::Trace(Trace::NotSynchronous { view }));
+            all_install(&mut h, 4);
+            assert_eq!(found(&h), expected);
+        }
     }
 
     /// A sends a message of this size; a view later C is there, and A and B deliver it when all have
@@ -279,13 +361,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_before_is_not_asked_of_who_came_from_elsewhere() {
+    fn a_message_of_an_earlier_view_counts_in_the_view_in_which_it_is_delivered() {
         let mut h = trio();
         let old = send(&mut h, A, None);
         [A, B].into_iter().for_each(|l| install(&mut h, l, 4));
         all_install(&mut h, 6);
         [A, B].into_iter().for_each(|l| deliver(&mut h, l, old));
         all_install(&mut h, 7);
-        assert!(found(&h).is_empty());
+        assert_eq!(found(&h), ["C11b"]);
     }
 }

@@ -1,9 +1,13 @@
-//! C11a: survivors of a view change that take part in tail repair agree on the last messages of those who are gone, or say that
-//! they do not know; which they may only when one of them could not be asked.
+//! C11a: the survivors of a view change have delivered the same last multicasts of the members that
+//! are gone, or raise `TailUnknown`.
+//!
+//! The event is checked too, as `C11a/event`: it is a violation unless deliveries differed or a
+//! documented limit applied. Every removal counts as a case, with or without the event, so the
+//! exempted share is the share of removals in which a false event would be accepted.
 
-use super::Violation;
 use super::faults::{Faults, Kind};
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, What};
 use crate::network::Host;
@@ -16,7 +20,10 @@ struct Passage {
     life: Life,
     from: Arc<View>,
     to: Arc<View>,
+    /// The positions at which it installed `from` and `to`.
+    entered: usize,
     at: usize,
+    waited_since: Time,
     /// It said that it does not know whether all have the same.
     unknown: Option<Unknown>,
 }
@@ -40,95 +47,355 @@ impl Passage {
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// A decider waits a second for a report.
-const NEARLY_A_SECOND: Duration = Duration::from_millis(750);
+pub(super) const NEARLY_A_SECOND: Duration = Duration::from_millis(750);
 
 /// Connections that broke while nobody could be reached are made again within this time.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Checks C11a.
+/// Checks C11a for a stack without total order whose messages are not fragmented.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    let passages: Vec<Passage> = h.all_lives().flat_map(|l| passages(h, l)).collect();
-    let mut by_view: BTreeMap<ViewId, Vec<&Passage>> = BTreeMap::new();
-    for p in &passages {
-        by_view.entry(p.to.id).or_default().push(p);
-    }
-    let (sent, transfers) = (sent(h), Transfers::of(h));
-    let mut found = Vec::new();
-    for together in by_view.values() {
-        let gone: BTreeSet<Uuid> = together.iter().flat_map(|p| p.from.without(&p.to)).collect();
-        for s in gone {
-            found.extend(disagreement(h, together, s, &sent, &transfers));
+    let run = Run::of(h, false, u64::MAX);
+    [run.disagreements(), run.false_events()].concat()
+}
+
+/// Checks what the survivors delivered.
+pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
+    Run::of(h, c.ordered, c.frag_size).disagreements()
+}
+
+/// Checks `TailUnknown` events. Views must be where the stack installed them.
+pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
+    Run::of(h, c.ordered, c.frag_size).false_events()
+}
+
+/// What the checks need to know about a run.
+struct Run<'a> {
+    h: &'a History,
+    passages: Vec<Passage>,
+    /// The position at which each message was handed to the stack.
+    sent: BTreeMap<MessageId, usize>,
+    transfers: Transfers,
+    faults: Faults,
+    cuts: Vec<(Time, Time, Host, Host)>,
+    /// The tail of a coordinator has messages of all members.
+    ordered: bool,
+    frag_size: u64,
+}
+
+impl<'a> Run<'a> {
+    fn of(h: &'a History, ordered: bool, frag_size: u64) -> Self {
+        let ours = h.all_lives().filter(|l| tag::is_rgroups(h.id(*l)));
+        let passages = ours.flat_map(|l| passages(h, l)).collect();
+        let (sent, transfers) = (sent(h), Transfers::of(h));
+        Self {
+            h,
+            passages,
+            sent,
+            transfers,
+            faults: Faults::of(h),
+            cuts: cuts(h),
+            ordered,
+            frag_size,
         }
     }
-    let faults = Faults::of(h);
-    let unfounded = passages.iter().filter(|p| !is_explained(h, p, &faults, &passages));
-    found.extend(unfounded.map(|p| {
-        let (who, view) = (h.name(p.life), p.to.id.id);
-        let text = format!("{who} does not know before view {view}, and nobody was out of reach");
-        Violation::new("C11a", text)
-    }));
-    found
+
+    /// The passages into the same view as `p`, which is one of them.
+    fn together(&self, p: &Passage) -> Vec<&Passage> {
+        self.passages.iter().filter(|q| q.to.id == p.to.id).collect()
+    }
+
+    fn disagreements(&self) -> Vec<Violation> {
+        let mut found = Vec::new();
+        for p in &self.passages {
+            for s in p.from.without(&p.to) {
+                let others = self.together(p).into_iter().filter(|q| q.life < p.life);
+                found.extend(others.filter_map(|q| self.disagreement(p, q, s)));
+            }
+        }
+        found
+    }
+
+    fn false_events(&self) -> Vec<Violation> {
+        let cases = self.passages.iter().filter_map(|p| {
+            let gone = p.from.without(&p.to);
+            let is_case = p.unknown.is_some() || !gone.is_empty() && p.survivors().count() > 1;
+            is_case.then_some((p, gone))
+        });
+        cases.filter_map(|(p, gone)| self.false_event(p, gone, &self.together(p))).collect()
+    }
+
+    /// Compares what two survivors delivered of `s` before the same view.
+    fn disagreement(&self, p: &Passage, q: &Passage, s: Uuid) -> Option<Violation> {
+        let h = self.h;
+        if !q.from.contains(s) {
+            return None;
+        }
+        let sender = h.life_of(s)?;
+        let since = start(h, p, sender).zip(start(h, q, sender)).map(|(a, b)| a.max(b));
+        let difference = self.difference(p, q, sender, since.unwrap_or(0), true);
+        let told = |p: &Passage| {
+            let mut of = p.unknown.iter().flat_map(|u| &u.of);
+            of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
+        };
+        let limit = if !tag::share_tails(h.id(p.life), h.id(q.life)) {
+            Some(Limit::NoTailRepair)
+        } else if told(p) || told(q) {
+            Some(Limit::UnknownTail)
+        } else if since.is_none() {
+            Some(Limit::SeparatedMembers)
+        } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
+            Some(Limit::LostSequencerTail)
+        } else if self.ordered && !tag::repairs_tails(h.id(p.life)) && s != p.from.coordinator() {
+            Some(Limit::NoTailRepair)
+        } else {
+            None
+        };
+        let violated = tally::violates("C11a", difference.is_none(), limit);
+        let (m, has, lacks) = difference.filter(|_| violated)?;
+        let (has, sender, lacks) = (h.name(has), h.name(sender), h.name(lacks));
+        let (view, m) = (p.to.id.id, m.0);
+        let text =
+            format!("before view {view} {has} delivered #{m} of {sender}, and {lacks} did not");
+        Some(Violation::new("C11a", text))
+    }
+
+    /// Whether one of `survivors` raised the event for a sequencer after `m` was sent.
+    fn lost_with_sequencer(&self, m: MessageId, survivors: [&Passage; 2]) -> bool {
+        let since_sent = |q: &Passage| {
+            self.sent.get(&m).is_some_and(|sent| *sent < q.at)
+                && survivors.iter().any(|p| p.life == q.life && q.at <= p.at)
+        };
+        let names_sequencer =
+            |q: &Passage| q.unknown.as_ref().is_some_and(|u| u.of.contains(&q.from.coordinator()));
+        self.ordered && self.passages.iter().any(|q| since_sent(q) && names_sequencer(q))
+    }
+
+    /// A multicast that `sender` sent after `since` and only one delivered; who has it, and
+    /// who lacks it.
+    fn difference(
+        &self,
+        p: &Passage,
+        q: &Passage,
+        sender: Life,
+        since: usize,
+        addressed_to_both: bool,
+    ) -> Option<(MessageId, Life, Life)> {
+        let h = self.h;
+        let views = h.views_of(sender);
+        let for_both = |at: usize| {
+            let current = views.iter().take_while(|(i, _)| *i < at).last();
+            current.is_some_and(|(_, v)| [p, q].iter().all(|p| v.contains(h.id(p.life))))
+        };
+        let (ours, theirs) = (delivered(h, p, h.id(sender)), delivered(h, q, h.id(sender)));
+        ours.symmetric_difference(&theirs).find_map(|m| {
+            let (has, lacks) = if ours.contains(m) { (p.life, q.life) } else { (q.life, p.life) };
+            let message = h.message(*m);
+            let owed = message.reliable
+                && (message.loopback || lacks != sender)
+                && self
+                    .sent
+                    .get(m)
+                    .is_some_and(|at| *at > since && (!addressed_to_both || for_both(*at)));
+            (owed && !self.transfers.replaces(lacks, *m)).then_some((*m, has, lacks))
+        })
+    }
+
+    /// Checks the `TailUnknown` of `p`, or counts whether one about `gone` would be accepted.
+    fn false_event(
+        &self,
+        p: &Passage,
+        gone: Vec<Uuid>,
+        together: &[&Passage],
+    ) -> Option<Violation> {
+        let h = self.h;
+        let imagined = Unknown { at: h.facts[p.at].at, since: p.waited_since, of: gone };
+        let unknown = p.unknown.as_ref().unwrap_or(&imagined);
+        let holds = p.unknown.is_none() || self.deliveries_differ(p, unknown, together);
+        tally::violates("C11a/event", holds, self.limit(p, unknown)).then(|| {
+            let (who, view) = (h.name(p.life), p.to.id.id);
+            let text = format!("{who} raised TailUnknown before view {view} without a reason");
+            Violation::new("C11a", text)
+        })
+    }
+
+    /// The members whose multicasts are in the tails that `unknown` names.
+    fn authors(&self, p: &Passage, unknown: &Unknown) -> Vec<Life> {
+        let sequencer = self.ordered && unknown.of.contains(&p.from.coordinator());
+        let authors = if sequencer { &p.from.members[..] } else { &unknown.of[..] };
+        authors.iter().filter_map(|m| self.h.life_of(*m)).collect()
+    }
+
+    fn deliveries_differ(&self, p: &Passage, unknown: &Unknown, together: &[&Passage]) -> bool {
+        let h = self.h;
+        let pairs = together.iter().flat_map(|a| together.iter().map(move |b| (*a, *b)));
+        let mut pairs = pairs.filter(|(a, b)| a.life < b.life);
+        let authors = self.authors(p, unknown);
+        pairs.any(|(a, b)| {
+            authors.iter().any(|s| {
+                let since = start(h, a, *s).max(start(h, b, *s));
+                self.difference(a, b, *s, since.unwrap_or(0), false).is_some()
+            })
+        })
+    }
+
+    /// The limit under which `p` may raise `unknown` although the survivors delivered the same.
+    fn limit(&self, p: &Passage, unknown: &Unknown) -> Option<Limit> {
+        let (h, own) = (self.h, self.h.id(p.life));
+        let lives: Vec<Life> = p.survivors().filter_map(|m| h.life_of(m)).collect();
+        let timed_out = unknown.at >= unknown.since + NEARLY_A_SECOND;
+        if p.survivors().any(|m| !tag::is_rgroups(m)) {
+            Some(Limit::JavaMembers)
+        } else if p.survivors().any(|m| p.to.reunites(own, m)) {
+            Some(Limit::TailInMerge)
+        } else if timed_out && was_unreachable(h, &self.faults, &lives, unknown.since, unknown.at)
+            || self.was_unknown_before(p, unknown, &lives)
+        {
+            Some(Limit::UnknownTail)
+        } else if timed_out && self.followed_another_view(p, unknown, &lives) {
+            Some(Limit::ConcurrentViews)
+        } else if self.began_elsewhere(p, unknown, &lives) {
+            Some(Limit::TailWithoutCommonStart)
+        } else if !tag::repairs_tails(own) && self.has_hidden_multicasts(p, unknown, &lives) {
+            Some(Limit::NoTailRepair)
+        } else {
+            None
+        }
+    }
+
+    /// Whether a survivor raised the event for the same member before an earlier view. That
+    /// decision stands.
+    fn was_unknown_before(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+        let earlier = |q: &&Passage| lives.contains(&q.life) && q.to.id.id < p.to.id.id;
+        // Who installed the view that `p` comes from has had the member back since.
+        let skipped = |q: &&Passage| q.to.id.id > p.from.id.id;
+        let events = self.passages.iter().filter(earlier).filter(skipped);
+        events.flat_map(|q| &q.unknown).any(|u| u.of.iter().any(|m| unknown.of.contains(m)))
+    }
+
+    /// Whether a survivor could not report because it was in, or waited for, another view.
+    fn followed_another_view(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+        // No view replaces a merged one (decision 041).
+        let still_merging = |q: &Passage| {
+            lives.contains(&q.life)
+                && q.to.id == p.from.id
+                && q.to.is_merge()
+                && self.h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
+        };
+        self.passages.iter().any(still_merging)
+            || lives.iter().any(|q| went_with_others(self.h, *q, p, unknown))
+    }
+
+    /// Whether the survivors' windows of a removed member may not join up.
+    fn began_elsewhere(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+        let h = self.h;
+        // The wait may have begun for another view, which this one has replaced.
+        let announced = h.facts_of(p.life).find_map(|(_, f)| match f.what {
+            What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
+                Some(f.at)
+            }
+            _ => None,
+        });
+        let had_gone_on = |sender: &Uuid| {
+            let views = h.life_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
+            let last = views.into_iter().rfind(|(i, _)| Some(h.facts[*i].at) <= announced);
+            last.is_some_and(|(_, v)| !v.contains(h.id(p.life)))
+        };
+        // Windows start at different points only if a survivor joined or merged while messages were
+        // being lost. Otherwise a repair fails only by a timeout.
+        let started_late = |q: &Life| {
+            let views =
+                h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
+            let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
+            start.is_some_and(|(_, (i, _))| {
+                self.cuts.iter().any(|c| c.0 <= h.facts[i].at && c.1 + AFTERMATH >= h.facts[i].at)
+            })
+        };
+        let may_fail =
+            unknown.at >= unknown.since + NEARLY_A_SECOND || lives.iter().any(started_late);
+        let unheard = |s: &Uuid| was_unheard(h, &self.cuts, *s, lives, unknown.at);
+        let gone_on = || !unknown.of.is_empty() && unknown.of.iter().all(had_gone_on);
+        lives
+            .iter()
+            .any(|q| missed_a_merge(h, *q, p, unknown) || was_never_there(h, *q, p, unknown))
+            || may_fail && (gone_on() || unknown.of.iter().any(unheard))
+    }
+
+    /// Whether the tail may have had multicasts that no application sees: fragments of a message
+    /// that a survivor did not complete, or a view or merge request of a coordinator.
+    fn has_hidden_multicasts(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+        let h = self.h;
+        let began = h.views_of(p.life).into_iter().rfind(|(i, v)| *i < p.at && v.is_merge());
+        let authors = self.authors(p, unknown);
+        let incomplete = self.sent.iter().any(|(m, at)| {
+            let message = h.message(*m);
+            let has = |l: &Life| {
+                let mut facts = h.facts_of(*l).take_while(|(_, f)| f.at <= unknown.at);
+                facts.any(
+                    |(_, f)| matches!(f.what, What::Delivered { message, .. } if message == *m),
+                )
+            };
+            message.to.is_none()
+                && message.size as u64 > self.frag_size
+                && authors.contains(&message.sender)
+                && *at < p.at
+                && began.as_ref().is_none_or(|(merged, _)| at > merged)
+                && !lives.iter().any(has)
+        });
+        let announces = |s: Life| {
+            h.views_of(s).iter().any(|(i, v)| {
+                *i < p.at && v.id.id >= p.from.id.id && (v.is_merge() || v.coordinator() == h.id(s))
+            })
+        };
+        let split = self.cuts.iter().any(|c| c.0 <= unknown.at && c.1 >= h.facts[p.entered].at);
+        incomplete || split && unknown.of.iter().filter_map(|s| h.life_of(*s)).any(announces)
+    }
+}
+
+/// Whether one of `members` had departed, or was paused, slow or cut off from another one, while a
+/// view waited from `since` to `until`.
+pub(super) fn was_unreachable(
+    h: &History,
+    faults: &Faults,
+    members: &[Life],
+    since: Time,
+    until: Time,
+) -> bool {
+    let departed = |l: &Life| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
+    let overlaps = |from: Time, to: Time| from <= until && to + AFTERMATH >= since;
+    let stopped = faults.spans().iter().any(|s| {
+        matches!(s.kind, Kind::Frozen | Kind::Slow)
+            && s.of.is_some_and(|l| members.contains(&l))
+            && overlaps(s.from, s.to)
+    });
+    let hosts: BTreeSet<Host> = members.iter().map(|l| h.lives[l.0].host).collect();
+    let is_between =
+        |(from, to, a, b)| hosts.contains(&a) && hosts.contains(&b) && overlaps(from, to);
+    stopped || members.iter().any(departed) || cuts(h).into_iter().any(is_between)
+}
+
+/// When anybody began to wait for `view`, or `life` for a view that it replaced. Looks at the
+/// facts before `end`; `life` installed its previous view at `entered`.
+pub(super) fn waited_since(
+    h: &History,
+    life: Life,
+    view: ViewId,
+    entered: usize,
+    end: usize,
+) -> Time {
+    let began = |(n, f): &(usize, &Fact)| match &f.what {
+        What::Trace(Trace::TailRepair { view: pending, step: "frozen" }) => {
+            *pending == view || f.life == Some(life) && *n > entered
+        }
+        _ => false,
+    };
+    h.facts[..end].iter().enumerate().find(began).map_or(h.facts[end].at, |(_, f)| f.at)
 }
 
 /// Whether anybody said that it does not know.
 #[must_use]
 pub(crate) fn is_unknown(h: &History) -> bool {
     h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::TailUnknown { .. })))
-}
-
-/// Whether the member knows, or has a reason not to: one of the survivors died, left, was frozen or
-/// slow, or was out of reach of another one while the view waited; comes back by a merge; or does not
-/// take part in the repair. Or it went with others and does not listen to this member. Or one of them did not know, before an earlier view, and that decision
-/// stands. Or nobody who stays has what one of them could not hear. Or those of whom it does not know had gone on without it.
-fn is_explained(h: &History, p: &Passage, faults: &Faults, all: &[Passage]) -> bool {
-    let Some(unknown) = &p.unknown else { return true };
-    let own = h.id(p.life);
-    if p.survivors().any(|m| !tag::repairs_tails(m) || !p.to.together(own, m)) {
-        return true;
-    }
-    let lives: Vec<Life> = p.survivors().filter_map(|m| h.life_of(m)).collect();
-    let ended = |l: &Life| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= unknown.at);
-    let while_it_waited =
-        |from: Time, to: Time| from <= unknown.at && to + AFTERMATH >= unknown.since;
-    let stopped = faults.spans().iter().any(|s| {
-        matches!(s.kind, Kind::Frozen | Kind::Slow)
-            && s.of.is_some_and(|l| lives.contains(&l))
-            && while_it_waited(s.from, s.to)
-    });
-    let hosts: BTreeSet<Host> = lives.iter().map(|l| h.lives[l.0].host).collect();
-    let parted = cuts(h).into_iter().any(|(from, to, a, b)| {
-        hosts.contains(&a) && hosts.contains(&b) && while_it_waited(from, to)
-    });
-    let of_survivors = || all.iter().filter(|q| lives.contains(&q.life));
-    let decided_before = of_survivors().filter(|q| q.to.id.id < p.to.id.id);
-    let mut unknown_before = decided_before.filter_map(|q| q.unknown.as_ref());
-    // No view replaces a merged one (decision 041): who still waits for that cannot speak of the next.
-    let still_merging = |q: &Passage| {
-        q.to.id == p.from.id
-            && q.to.is_merge()
-            && h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
-    };
-    // The wait may have begun for another view, which this one has replaced.
-    let announced = h.facts_of(p.life).find_map(|(_, f)| match f.what {
-        What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => Some(f.at),
-        _ => None,
-    });
-    let had_gone_on = |sender: &Uuid| {
-        let views = h.life_of(*sender).map(|s| h.views_of(s)).unwrap_or_default();
-        let last = views.into_iter().rfind(|(i, _)| Some(h.facts[*i].at) <= announced);
-        last.is_some_and(|(_, v)| !v.contains(own))
-    };
-    of_survivors().any(still_merging)
-        || lives.iter().any(|q| went_with_others(h, *q, p, unknown))
-        || lives.iter().any(|q| missed_a_merge(h, *q, p, unknown))
-        || lives.iter().any(|q| was_never_there(h, *q, p, unknown))
-        || !unknown.of.is_empty() && unknown.of.iter().all(had_gone_on)
-        || lives.iter().any(ended)
-        || stopped
-        || parted
-        || unknown.of.iter().any(|s| was_unheard(h, *s, &lives, unknown.at))
-        || unknown_before.any(|u| u.of.iter().any(|m| unknown.of.contains(m)))
 }
 
 /// Whether the survivor `q` had a view without this member while it waited, or, where the group was
@@ -180,10 +447,15 @@ fn was_never_there(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> bool
 
 /// Whether one of the survivors did not get a multicast of `s` because nothing of `s` reached it then, and
 /// no other survivor has it either: those who could have told it are gone, or `s` is all there was.
-fn was_unheard(h: &History, s: Uuid, survivors: &[Life], until: Time) -> bool {
+fn was_unheard(
+    h: &History,
+    cuts: &[(Time, Time, Host, Host)],
+    s: Uuid,
+    survivors: &[Life],
+    until: Time,
+) -> bool {
     let Some(sender) = h.life_of(s) else { return false };
     let host = |l: Life| h.lives[l.0].host;
-    let cuts = cuts(h);
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
         // A connection stands still, and nothing can be asked for, if either direction is cut.
@@ -243,17 +515,13 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
     let said: Vec<(usize, Time, &Vec<Uuid>)> = said.collect();
     let passage = |w: &[(usize, Arc<View>)]| {
         let (between, to) = (w[0].0..w[1].0, Arc::clone(&w[1].1));
-        let unknown = said.iter().find(|(i, _, _)| between.contains(i)).map(|(i, at, of)| {
-            let began = |(n, f): (usize, &Fact)| match &f.what {
-                What::Trace(Trace::TailRepair { view, step: "frozen" }) => {
-                    *view == to.id || f.life == Some(life) && between.contains(&n)
-                }
-                _ => false,
-            };
-            let since = h.facts[..*i].iter().enumerate().find(|(n, f)| began((*n, *f)));
-            Unknown { at: *at, since: since.map_or(*at, |(_, f)| f.at), of: (*of).clone() }
-        });
-        Passage { life, from: Arc::clone(&w[0].1), to: Arc::clone(&to), at: w[1].0, unknown }
+        let since = waited_since(h, life, to.id, w[0].0, w[1].0);
+        let mut events = said.iter().filter(|(i, _, _)| between.contains(i)).peekable();
+        let at = events.peek().map(|(_, at, _)| *at);
+        let of = events.flat_map(|(_, _, of)| of.iter().copied()).collect();
+        let unknown = at.map(|at| Unknown { at, since: since.min(at), of });
+        let (from, entered) = (Arc::clone(&w[0].1), w[0].0);
+        Passage { life, from, to, entered, at: w[1].0, waited_since: since, unknown }
     };
     views.windows(2).map(passage).collect()
 }
@@ -265,55 +533,6 @@ fn sent(h: &History) -> BTreeMap<MessageId, usize> {
         _ => None,
     });
     sent.collect()
-}
-
-fn disagreement(
-    h: &History,
-    together: &[&Passage],
-    s: Uuid,
-    sent: &BTreeMap<MessageId, usize>,
-    transfers: &Transfers,
-) -> Option<Violation> {
-    let sender = h.life_of(s)?;
-    let takes_part = |p: &Passage| tag::repairs_tails(h.id(p.life));
-    let comparable = |p: &&&Passage| takes_part(p) && p.from.contains(s) && p.unknown.is_none();
-    let mut sets = together.iter().filter(comparable).filter_map(|p| {
-        let start = start(h, p, sender)?;
-        Some((*p, start, delivered(h, p, s)))
-    });
-    let (first, first_start, first_set) = sets.next()?;
-    let of_s = h.views_of(sender);
-    for (p, start, set) in sets {
-        let start = start.max(first_start);
-        // What the sender sent while it had a view without one of the two was not for that one.
-        let for_both = |at: usize| {
-            let current = of_s.iter().take_while(|(i, _)| *i < at).last();
-            current.is_some_and(|(_, v)| [first, p].iter().all(|p| v.contains(h.id(p.life))))
-        };
-        let counts = |m: &&MessageId| sent.get(*m).is_some_and(|at| *at > start && for_both(*at));
-        let mine: BTreeSet<&MessageId> = first_set.iter().filter(counts).collect();
-        let theirs: BTreeSet<&MessageId> = set.iter().filter(counts).collect();
-        let is_missing = |m: &&&MessageId| {
-            let lacks = if mine.contains(**m) { p.life } else { first.life };
-            !transfers.replaces(lacks, ***m)
-        };
-        if let Some(m) = mine.symmetric_difference(&theirs).find(is_missing) {
-            let (has, lacks) =
-                if mine.contains(*m) { (first.life, p.life) } else { (p.life, first.life) };
-            return Some(Violation::new(
-                "C11a",
-                format!(
-                    "before view {} {} delivered #{} of {}, and {} did not",
-                    p.to.id.id,
-                    h.name(has),
-                    m.0,
-                    h.name(sender),
-                    h.name(lacks)
-                ),
-            ));
-        }
-    }
-    None
 }
 
 /// From where on `p` must have what `s` sent: since both were in a view of `s` and the last merge
@@ -410,11 +629,28 @@ mod tests {
         assert!(a_is_gone(false, true, true).is_empty());
     }
 
+    fn wait_for_view(h: &mut History, since: Time) {
+        let frozen = Trace::TailRepair { view: view(9, B, &[B, C]).id, step: "frozen" };
+        push_at(h, since, Some(B), What::Trace(frozen));
+    }
+
+    #[test]
+    fn a_fault_excuses_the_event_only_if_the_view_waited_for_a_timeout() {
+        assert_eq!(names(&a_is_gone(true, true, true)), ["C11a"]);
+    }
+
+    #[test]
+    fn a_difference_in_deliveries_justifies_the_event() {
+        assert!(a_is_gone(false, false, true).is_empty());
+    }
+
     /// B and C do not know what the other has of A, which is gone; before it something `happens`.
     fn nobody_knows(happens: impl FnOnce(&mut History)) -> Vec<Violation> {
         let mut h = together();
         happens(&mut h);
         let later = now(&h) + AFTERMATH;
+        wait_for_view(&mut h, later);
+        let later = later + NEARLY_A_SECOND;
         for l in [B, C] {
             let of = vec![id(A)];
             push_at(&mut h, later, Some(l), What::Trace(Trace::TailUnknown { of }));
@@ -488,8 +724,8 @@ mod tests {
             install(&mut h, C, 9, C, &[C, B]);
             push(&mut h, A, What::Split([].into()));
             let later = now(&h) + LONGEST_WAIT;
-            let frozen = Trace::TailRepair { view: view(9, B, &[B, C]).id, step: "frozen" };
-            push_at(&mut h, later, Some(B), What::Trace(frozen));
+            wait_for_view(&mut h, later);
+            let later = later + NEARLY_A_SECOND;
             push_at(&mut h, later, Some(B), What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
             install(&mut h, B, 9, B, &[B, C]);
             check(&h).len()
@@ -511,7 +747,7 @@ mod tests {
             })
         };
         assert!(unheard(2, None).is_empty());
-        assert_eq!(unheard(2, Some(B)).len(), 2, "B had it for C");
+        assert_eq!(unheard(9, Some(A)).len(), 2, "A's own copy counts for nothing");
         assert_eq!(unheard(9, None).len(), 2, "both could hear it");
     }
 
@@ -532,6 +768,10 @@ mod tests {
         };
         let mut h = together();
         push(&mut h, C, What::Frozen(true));
+        let frozen = Trace::TailRepair { view: view(8, B, &[B, C]).id, step: "frozen" };
+        push(&mut h, B, What::Trace(frozen));
+        let timeout = now(&h) + NEARLY_A_SECOND;
+        push_at(&mut h, timeout, Some(B), What::Consumes(None));
         unknown(&mut h, B);
         install(&mut h, B, 8, B, &[B, C]);
         push(&mut h, C, What::Frozen(false));
