@@ -199,6 +199,23 @@ fn another_sender_is_no_failure_for_a_multicast_but_is_for_a_unicast() {
 }
 
 #[test]
+fn senders_that_come_and_go_do_not_fail_each_other() {
+    let net = Net::udp();
+    let _b = recv(&net, "B", 1, &["--summary"]);
+    let send_repeatedly = || {
+        for _ in 0..10 {
+            let a = net.start("send", "A", &["--count", "100"]).end(PATIENCE);
+            assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(send_repeatedly);
+        }
+    });
+}
+
+#[test]
 fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
     let (net, file) = (Net::udp(), TempFile::new("confirmed"));
     let mut b = recv(&net, "B", 1, &["--out", file.path()]);

@@ -13,15 +13,10 @@ use crate::signals::{Signals, leave};
 use crate::totals::Totals;
 use crate::{join, members};
 use input::Input;
-use recipients::Status;
 use rgroups::{Channel, Message, SendError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use summary::Summary;
 use tracker::Tracker;
-
-/// How long to stay in a group with other senders after the transfer. They must learn that this
-/// member does not receive before it leaves, or they would report it as a lost receiver.
-const LINGER: Duration = Duration::from_millis(300);
 
 /// Runs the command.
 pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
@@ -33,9 +28,6 @@ pub(crate) async fn run(args: &SendArgs, json: bool) -> Result<u8, Failure> {
     let send_and_report = async {
         let summary = transfer(args, input, &ch).await?;
         summary.print(json);
-        if summary.with_status(Status::NotReceiving).next().is_some() {
-            tokio::time::sleep(LINGER).await;
-        }
         Ok(if summary.is_success() { 0 } else { 5 })
     };
     let outcome = tokio::select! {
@@ -52,8 +44,8 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
+    let tracker = Tracker::start(ch, to, args).await?;
     let start = Instant::now();
-    let tracker = Tracker::start(ch, to, args.confirm);
     let mut totals = Totals::default();
     while let Some(payload) = input.next().await? {
         let message = match to {

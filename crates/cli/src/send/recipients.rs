@@ -84,6 +84,14 @@ impl Recipients {
         is_new
     }
 
+    /// Addresses the transfer to the current members, and forgets those that have already left.
+    pub(super) fn begin(&mut self) {
+        self.members.retain(|_, recipient| recipient.presence != Presence::Left);
+        for recipient in self.members.values_mut() {
+            (recipient.joined_after, recipient.presence) = (None, Presence::Member);
+        }
+    }
+
     /// Applies a new view. `separated` lists the members that it merges in from other partitions.
     pub(super) fn view_changed(&mut self, view: &[Address], separated: &[Address]) {
         for (address, recipient) in &mut self.members {
@@ -144,6 +152,14 @@ mod tests {
 
     fn status(recipients: &Recipients, sent: u64) -> Option<Status> {
         recipients.statuses(sent).next().map(|(_, status)| status)
+    }
+
+    #[test]
+    fn a_member_that_left_before_the_transfer_began_is_not_addressed() {
+        let mut recipients = Recipients::new([b()]);
+        recipients.view_changed(&[], &[]);
+        recipients.begin();
+        assert_eq!(status(&recipients, 5), None);
     }
 
     #[test]

@@ -23,11 +23,6 @@ impl Summary {
         !self.members.iter().any(|m| self.is_failure(m.status))
     }
 
-    /// Returns the members with the given status.
-    pub(super) fn with_status(&self, status: Status) -> impl Iterator<Item = &MemberReport> {
-        self.members.iter().filter(move |m| m.status == status)
-    }
-
     /// Prints the summary to standard output and a line per problem to standard error.
     pub(super) fn print(&self, json: bool) {
         self.problems().for_each(|line| anstream::eprintln!("{line}"));
@@ -36,6 +31,10 @@ impl Summary {
         } else {
             output::line(&self.to_text());
         }
+    }
+
+    fn confirmed(&self) -> usize {
+        self.members.iter().filter(|m| m.status == Status::Confirmed).count()
     }
 
     fn is_failure(&self, status: Status) -> bool {
@@ -84,7 +83,7 @@ impl Summary {
             "bytes": self.totals.bytes,
             "sha256": self.totals.sha256(),
             "confirmed": self.is_success(),
-            "others": self.with_status(Status::Confirmed).count(),
+            "others": self.confirmed(),
             "recipients": self.members.iter().map(member).collect::<Vec<_>>(),
             "seconds": self.elapsed.as_secs_f64(),
             "peak_memory": output::peak_memory(),
@@ -92,7 +91,7 @@ impl Summary {
     }
 
     fn to_text(&self) -> String {
-        let confirmed = self.with_status(Status::Confirmed).count();
+        let confirmed = self.confirmed();
         let result = if !self.is_success() {
             let failed = self.members.iter().filter(|m| self.is_failure(m.status));
             let names: Vec<String> = failed.map(|m| output::escaped(&m.name)).collect();

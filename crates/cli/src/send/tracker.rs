@@ -1,8 +1,9 @@
 //! Requests confirmations and follows view changes while a transfer runs.
 
 use super::recipients::{Answer, Recipients, Status};
+use crate::args::SendArgs;
 use crate::failure::Failure;
-use crate::{confirmation, output};
+use crate::{confirmation, members, output};
 use rgroups::{Address, Channel, Message, SendError, Sync, SyncLevel, SyncOutcome, View, Views};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 /// Confirmation is requested whenever no message has been sent for this long, so that a receiver
 /// can confirm and leave while the sender still waits for input.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long the first message waits for the answers to the probes.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// No further idle confirmations are requested while this many requests are unanswered.
 const MAX_PENDING: usize = 32;
@@ -36,8 +40,11 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// Starts tracking a transfer to `to`, or to all other members of the current view.
-    /// Each confirmation request waits for at most `timeout`.
-    pub(super) fn start(ch: &Channel, to: Option<Address>, timeout: Duration) -> Self {
+    pub(super) async fn start(
+        ch: &Channel,
+        to: Option<Address>,
+        args: &SendArgs,
+    ) -> Result<Self, Failure> {
         let mut views = ch.views();
         let view = views.latest();
         let members = to.map_or_else(|| others(ch, &view), |member| vec![member]);
@@ -45,7 +52,7 @@ impl Tracker {
         let mut task = Task {
             ch: ch.clone(),
             to,
-            timeout,
+            timeout: args.confirm,
             sent: Arc::clone(&sent),
             views,
             view,
@@ -55,9 +62,10 @@ impl Tracker {
         };
         if to.is_none() {
             members.into_iter().for_each(|member| task.probe(member));
+            task.identify_receivers(args).await?;
         }
         let (end_of_input, ended) = oneshot::channel();
-        Self { sent, end_of_input, task: tokio::spawn(task.run(ended)) }
+        Ok(Self { sent, end_of_input, task: tokio::spawn(task.run(ended)) })
     }
 
     /// Records that the channel has accepted one more message.
@@ -91,6 +99,26 @@ struct Task {
 }
 
 impl Task {
+    /// Waits for each member to answer its probe or leave. Without this, another sender that is
+    /// just leaving would be reported as a lost receiver.
+    async fn identify_receivers(&mut self, args: &SendArgs) -> Result<(), Failure> {
+        self.remember_names();
+        loop {
+            let deadline = Instant::now() + PROBE_WAIT;
+            while let Ok(Some(reply)) = timeout_at(deadline, self.pending.join_next()).await {
+                self.apply_reply(reply.map_err(|e| Failure::run(e.to_string()))?)?;
+            }
+            let probes_before = self.pending.len();
+            self.apply_latest_view(true);
+            if self.view.members().len() < args.members {
+                members::wait_for(args.members, args.join.timeout, &self.ch).await?;
+            } else if self.pending.len() == probes_before {
+                self.recipients.begin();
+                return Ok(());
+            }
+        }
+    }
+
     async fn run(mut self, mut ended: oneshot::Receiver<()>) -> Result<Vec<MemberReport>, Failure> {
         let mut ticks = tokio::time::interval(IDLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
