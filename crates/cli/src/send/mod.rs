@@ -44,7 +44,7 @@ async fn transfer(args: &SendArgs, mut input: Input, ch: &Channel) -> Result<Sum
         Some(name) => Some(members::resolve(ch, name).await?),
         None => None,
     };
-    let tracker = Tracker::start(ch, to, args).await?;
+    let tracker = Tracker::start(ch, to, &input, args).await?;
     let start = Instant::now();
     let mut totals = Totals::default();
     while let Some(payload) = input.next().await? {

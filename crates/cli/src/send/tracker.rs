@@ -1,5 +1,6 @@
 //! Requests confirmations and follows view changes while a transfer runs.
 
+use super::input::Input;
 use super::recipients::{Answer, Recipients, Status};
 use crate::args::SendArgs;
 use crate::failure::Failure;
@@ -43,6 +44,7 @@ impl Tracker {
     pub(super) async fn start(
         ch: &Channel,
         to: Option<Address>,
+        input: &Input,
         args: &SendArgs,
     ) -> Result<Self, Failure> {
         let mut views = ch.views();
@@ -53,6 +55,7 @@ impl Tracker {
             ch: ch.clone(),
             to,
             timeout: args.confirm,
+            input_can_idle: matches!(input, Input::Lines(_)),
             sent: Arc::clone(&sent),
             views,
             view,
@@ -87,6 +90,7 @@ struct Task {
     ch: Channel,
     to: Option<Address>,
     timeout: Duration,
+    input_can_idle: bool,
     sent: Arc<AtomicU64>,
     views: Views,
     /// The last view that was applied to `recipients`.
@@ -130,7 +134,7 @@ impl Task {
                     sending = false;
                     self.request_confirmation();
                 }
-                _ = ticks.tick(), if sending => {
+                _ = ticks.tick(), if sending && self.input_can_idle => {
                     let sent = self.sent();
                     let idle = std::mem::replace(&mut sent_at_last_tick, sent) == sent;
                     if idle && sent > requested && self.pending.len() < MAX_PENDING {
