@@ -18,9 +18,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             if history.scenario.has_view_synchrony() {
                 pair.check_view_synchrony(delivery, origin, report);
             }
-            if history.scenario.has_tail_repair() {
-                pair.check_tail(delivery, origin, report);
-            }
+            pair.check_tail(delivery, origin, report);
         }
     }
 }
@@ -56,7 +54,7 @@ impl<'a> Pair<'a> {
         let mut sequences = vec![0];
         for position in 0..a.views.len() {
             let tail_lost = |member: &MemberLog, at: usize| {
-                loses_sequencer_tail(history, member.id, &member.views[at], &member.views[at + 1])
+                loses_sequencer_tail(member.id, &member.views[at], &member.views[at + 1])
             };
             let unbroken = self
                 .common_change(position)
@@ -128,7 +126,7 @@ impl<'a> Pair<'a> {
             }
             last += 1;
         };
-        // Limits: "Unknown tail" and "Lost sequencer tail".
+        // Limits: "Unknown tail", "No tail repair with NAKACK4" and "Lost sequencer tail".
         let mut notices = a.views[last + 1].notices.iter().chain(&b.views[at_b + 1].notices);
         let exempt = notices.any(|notice| match notice {
             Notice::TailUnknown(of) => of.contains(&sender.id) || is_ordered(history, send),

@@ -14,14 +14,9 @@ pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bo
 /// Returns whether the change from `old` to `new` may lose messages of the sequencer of `old`.
 ///
 /// Limits: "Lost sequencer tail" and "No tail repair with NAKACK4".
-pub(super) fn loses_sequencer_tail(
-    history: &History,
-    own: MemberId,
-    old: &LoggedView,
-    new: &LoggedView,
-) -> bool {
+pub(super) fn loses_sequencer_tail(own: MemberId, old: &LoggedView, new: &LoggedView) -> bool {
     let sequencer_failed = old.view.members.first().is_some_and(|s| separates(new, own, *s));
-    sequencer_failed && (!history.scenario.has_tail_repair() || !new.notices.is_empty())
+    sequencer_failed && !new.notices.is_empty()
 }
 
 /// Returns the time of the first view change after `since` that `ends` accepts: `Time::MAX` if there
@@ -60,9 +55,7 @@ pub(super) fn owed_until(
         return together;
     }
     let tail_lost = |member: &MemberLog| {
-        first_change(member, call.view, |old, new| {
-            loses_sequencer_tail(history, member.id, old, new)
-        })
+        first_change(member, call.view, |old, new| loses_sequencer_tail(member.id, old, new))
     };
     together.min(tail_lost(sender)).min(tail_lost(receiver))
 }

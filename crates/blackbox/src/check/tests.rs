@@ -213,9 +213,9 @@ fn a_gap_needs_a_separation_before_it() {
 }
 
 #[test]
-fn a_sequencer_failure_excuses_a_gap_only_with_an_event_or_on_the_new_stacks() {
+fn a_sequencer_failure_excuses_a_gap_only_with_an_event() {
     for (stack, event, bad) in
-        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, false)]
+        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
     {
         let mut s = Script::new(stack, Ordering::Total);
         s.send(B);
@@ -355,7 +355,7 @@ fn members_deliver_the_same_between_two_views_unless_told_otherwise() {
 #[test]
 fn survivors_agree_on_the_tail_unless_told_otherwise() {
     for (stack, event, bad) in
-        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, false)]
+        [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]
     {
         let mut s = Script::new(stack, Ordering::Fifo);
         let m = s.send(C);
