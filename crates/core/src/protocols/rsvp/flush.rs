@@ -128,6 +128,20 @@ fn insert_bounded<T>(map: &mut BTreeMap<(Uuid, u64), T>, key: (Uuid, u64), value
     map.insert(key, value);
 }
 
+/// Removes the entries for which `is_done` holds, and returns their keys.
+fn remove_if<T>(
+    map: &mut BTreeMap<(Uuid, u64), T>,
+    mut is_done: impl FnMut(&(Uuid, u64), &mut T) -> bool,
+) -> Vec<(Uuid, u64)> {
+    let mut removed = Vec::new();
+    map.retain(|key, value| {
+        let done = is_done(key, value);
+        removed.extend(done.then_some(*key));
+        !done
+    });
+    removed
+}
+
 /// The next serial number, and the driver's backlog.
 fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
     match cx.ask_above(&Query::Submissions) {
@@ -180,8 +194,8 @@ impl Rsvp {
                 }
             };
         };
-        let ready: Vec<_> = self.flushes.asks.extract_if(.., is_ready).collect();
-        for ((caller, number), _) in ready {
+        let ready = remove_if(&mut self.flushes.asks, is_ready);
+        for (caller, number) in ready {
             let sent = Self::what_was_sent(cx);
             match caller == cx.local() {
                 true => self.heard_sent(number, caller, &sent, cx),
@@ -313,8 +327,8 @@ impl Rsvp {
                 }
             }
         };
-        let done: Vec<_> = self.flushes.visits.extract_if(.., is_done).collect();
-        for ((caller, number), _) in done {
+        let done = remove_if(&mut self.flushes.visits, is_done);
+        for (caller, number) in done {
             let status = Status {
                 failures: self.flushes.failures_here.get(&caller).copied().unwrap_or(0),
                 not_receiving: self.flushes.not_receiving && caller != local,
