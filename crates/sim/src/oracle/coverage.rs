@@ -5,8 +5,9 @@ use super::{Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
 use rgroups_core::app::SyncOutcome;
-use rgroups_core::{OpId, SendResult, SyncLevel};
+use rgroups_core::{OpId, SendResult, SyncLevel, View};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A synchronous send or a flush that ended with an outcome.
 struct Call<'a> {
@@ -14,6 +15,8 @@ struct Call<'a> {
     kind: Kind,
     began: usize,
     ended: usize,
+    /// The caller's view when the call began.
+    view: Option<Arc<View>>,
     outcome: &'a SyncOutcome,
 }
 
@@ -44,7 +47,9 @@ impl<'a> Index<'a> {
             let Some(life) = fact.life else { continue };
             let mut call = |kind, began, result: &'a SendResult| {
                 if let (Some(began), SendResult::Synced(outcome)) = (began, result) {
-                    index.calls.push(Call { caller: life, kind, began, ended: at, outcome });
+                    let views = h.views_of(life).into_iter().take_while(|(i, _)| *i < began);
+                    let view = views.last().map(|(_, view)| view);
+                    index.calls.push(Call { caller: life, kind, began, ended: at, view, outcome });
                 }
             };
             match &fact.what {
@@ -82,7 +87,9 @@ impl<'a> Index<'a> {
                 sent.sender == call.caller && m < own && same_stream && member != call.caller
             }
             Kind::Flush(_) => {
-                sent.to.is_none() && self.returned.get(&m).is_some_and(|at| *at < call.began)
+                let of_member = call.view.as_ref().is_some_and(|v| v.contains(h.id(sent.sender)));
+                let returned = self.returned.get(&m).is_some_and(|at| *at < call.began);
+                sent.to.is_none() && of_member && returned
             }
         }
     }

@@ -214,7 +214,7 @@ impl Sequencer {
             }
         }
         self.delivering.drop_outdated(cx);
-        self.pump(cx);
+        self.pump_after_emissions(cx);
     }
 
     /// Tells of the view that follows `before`, and delivers what waited for its joiners. Messages of

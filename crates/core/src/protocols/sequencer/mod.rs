@@ -70,6 +70,9 @@ const REPEAT: TimerKey = TimerKey(0);
 /// How long a sequencer of JGroups has to send a message back before it is forwarded again.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
+/// The key of the token that resumes sending; those of messages start at 1.
+const PUMP: u64 = 0;
+
 /// Payload bytes and messages that may wait here; more waits above.
 pub(crate) const MOST_WAITING_BYTES: u64 = 2_000_000;
 const MOST_WAITING: usize = 2000;
@@ -177,6 +180,18 @@ impl Sequencer {
         self.tell_of_room(cx);
     }
 
+    /// Like [`Sequencer::pump`], but after everything that this step has emitted was processed.
+    ///
+    /// A view or a delivery can make the layers above send. That message would overtake the ones that
+    /// this step has already taken from the queue, and receivers would discard those as duplicates.
+    fn pump_after_emissions(&mut self, cx: &mut Cx<'_>) {
+        if self.own.waiting() == 0 && self.ordering.waiting() == 0 {
+            return self.tell_of_room(cx);
+        }
+        let token = cx.own_token_for(PUMP, None);
+        cx.resolve(token, Ok(()));
+    }
+
     /// Whoever saw that there is no room is told when there is some again.
     fn tell_of_room(&mut self, cx: &mut Cx<'_>) {
         let full = self.own.is_full();
@@ -262,7 +277,7 @@ impl Sequencer {
         if next == local {
             self.ordering.order_held();
         }
-        self.pump(cx);
+        self.pump_after_emissions(cx);
     }
 
     fn header(kind: SequencerKind, seqno: i64, flush_ack: bool) -> Header {
@@ -403,6 +418,9 @@ impl Protocol for Sequencer {
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+        if key == PUMP {
+            return self.pump(cx);
+        }
         let Some(InLine { what, .. }) = self.in_line.take_if(|l| l.key == key) else { return };
         match (what, how) {
             (Waits::Own, Ok(())) => self.own.admitted(cx),

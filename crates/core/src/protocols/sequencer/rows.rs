@@ -121,7 +121,7 @@ impl Sequencer {
         }
         self.went_on(cx);
         self.delivering.drop_outdated(cx);
-        self.pump(cx);
+        self.pump_after_emissions(cx);
         RowFlow::Pass
     }
 

@@ -85,6 +85,7 @@ impl ReliableMulticast {
     }
 
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
+        self.repair.void_kept_back(cx);
         self.take_back(&v.members, cx);
         self.add_members(v, cx);
         let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));

@@ -93,6 +93,14 @@ impl super::Repair {
         }
     }
 
+    /// Voids the waiting multicasts that were ordered for the view that has just ended. This cannot
+    /// wait for the thaw: by then SEQUENCER has added messages of the new view.
+    pub(in super::super) fn void_kept_back(&mut self, cx: &Cx<'_>) {
+        if let Gate::Shut(waiting) = &mut self.gate {
+            waiting.iter_mut().for_each(|msg| void_if_relieved(msg, cx));
+        }
+    }
+
     /// Our own multicasts that wait for the view.
     pub(in super::super) fn kept_back(&self) -> &[Message] {
         match &self.gate {
@@ -309,7 +317,6 @@ impl ReliableMulticast {
             cx.deliver_up(batch);
         }
         for mut msg in waiting {
-            void_if_relieved(&mut msg, cx);
             self.number(&mut msg, cx);
             cx.send_down(msg);
         }
