@@ -5,7 +5,7 @@ fn passes(profile: Profile, members: usize, seeds: std::ops::Range<u64>) {
 }
 
 fn passes_all(task: &Task, seeds: std::ops::Range<u64>) {
-    let summary = run(seeds, std::slice::from_ref(task), 2, &|_| true);
+    let summary = run(seeds, std::array::from_ref(task), 2, &|_| true);
     let told: Vec<String> = summary
         .failures
         .iter()

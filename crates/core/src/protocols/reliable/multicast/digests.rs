@@ -48,6 +48,8 @@ impl ReliableMulticast {
                     self.schedule.watch(&sender.window.gaps, cx);
                 }
             }
+            // It is the stability of one subgroup. The others may start at the merge digest, below it.
+            Event::Stable(_) if self.repair.awaits_merge() => {}
             Event::Stable(d) if self.acks.is_none() => self.purge(d, cx),
             Event::Stable(_) => {}
             Event::Unacknowledged(_) => self.remind(cx),

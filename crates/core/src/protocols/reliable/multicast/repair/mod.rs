@@ -189,6 +189,11 @@ impl Repair {
         self.run.is_some()
     }
 
+    /// Whether a merged view is accepted and not installed yet.
+    pub(super) fn awaits_merge(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.view.is_merge())
+    }
+
     pub(super) fn excluded(&self) -> impl Iterator<Item = (&Uuid, &Sender)> {
         self.frozen.iter().map(|(m, f)| (m, &f.sender))
     }
