@@ -9,7 +9,7 @@ use rgroups_core::map::{Change, Replica};
 use rgroups_core::protocols::counter::CounterAction;
 use rgroups_core::protocols::entry::NO_FC_ALLOWANCE;
 use rgroups_core::protocols::lock::LockLoss;
-use rgroups_core::protocols::primary::PrimaryConfig;
+use rgroups_core::protocols::primary::{Minority, PrimaryConfig};
 use rgroups_core::rpc::Wait;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, OpId, Pool, SendResult, SyncLevel, Time, Trace, Uuid, View, ViewId};
@@ -413,6 +413,20 @@ impl History {
     pub fn end_of(&self, life: Life) -> Option<usize> {
         self.facts_of(life)
             .find(|(_, f)| matches!(f.what, What::Died { .. } | What::Left { .. }))
+            .map(|(i, _)| i)
+    }
+
+    /// Where it began to leave: at the application's request, or by itself because its view is not
+    /// primary and `PRIMARY.minority` is `leave`.
+    #[must_use]
+    pub fn leave_of(&self, life: Life) -> Option<usize> {
+        let automatic = self.primary.minority == Minority::Leave;
+        self.facts_of(life)
+            .find(|(_, f)| match f.what {
+                What::LeaveAsked => true,
+                What::Trace(Trace::Membership { state: "leaving" }) => automatic,
+                _ => false,
+            })
             .map(|(i, _)| i)
     }
 

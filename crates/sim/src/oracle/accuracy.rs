@@ -24,7 +24,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
     let wrong = suspicions(h).filter(|s| {
         if c.calm {
-            return tally::violates("A12", ever_died(h, s.of), None);
+            return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
         }
         let Some(bounds) = &c.bounds else { return false };
         let there = |l: &Life| h.departure_of(*l).is_none_or(|i| i > s.position);
@@ -53,6 +53,23 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
 fn ever_died(h: &History, member: Uuid) -> bool {
     h.life_of(member)
         .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.what, What::Died { .. })))
+}
+
+/// The limit that applies if the suspect has left, and a fault kept the group from learning of it.
+fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
+    let suspect = h.life_of(s.of)?;
+    let ended = |l: Life| h.end_of(l).filter(|i| *i < s.position);
+    let What::Left { confirmed } = h.facts[ended(suspect)?].what else { return None };
+    if !confirmed {
+        return Some(Limit::UnconfirmedLeave);
+    }
+    let began = h.leave_of(suspect)?;
+    let (_, view) = h.views_of(suspect).pop()?;
+    // A member can have acted as coordinator only if all members ahead of it have departed.
+    let departed = |l: &Life| h.departure_of(*l).is_some_and(|i| i < s.position);
+    let mut coordinators = view.members.iter().filter_map(|m| h.life_of(*m)).take_while(departed);
+    let crashed = |i: usize| i > began && matches!(h.facts[i].what, What::Died { .. });
+    coordinators.any(|l| ended(l).is_some_and(crashed)).then_some(Limit::CrashDuringLeave)
 }
 
 /// Whether nothing was in the way of the suspect while it was asked. It is asked several
@@ -98,6 +115,25 @@ mod tests {
         let mut h = together();
         push(&mut h, A, What::Trace(suspected()));
         assert_eq!(found(&h, true), ["A12"]);
+    }
+
+    #[test]
+    fn suspecting_a_leaver_breaks_a12_unless_a_fault_hid_the_leave() {
+        let after_leave = |confirmed, crashed: Option<Life>| {
+            let mut h = together();
+            push(&mut h, B, What::LeaveAsked);
+            push(&mut h, B, What::Left { confirmed });
+            if let Some(life) = crashed {
+                push(&mut h, life, What::Died { power_off: false });
+            }
+            let survivor = if crashed == Some(A) { C } else { A };
+            push(&mut h, survivor, What::Trace(suspected()));
+            found(&h, true)
+        };
+        assert_eq!(after_leave(true, None), ["A12"]);
+        assert_eq!(after_leave(true, Some(C)), ["A12"]);
+        assert!(after_leave(true, Some(A)).is_empty());
+        assert!(after_leave(false, None).is_empty());
     }
 
     #[test]

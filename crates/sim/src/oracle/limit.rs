@@ -36,6 +36,8 @@ limits! {
     IncompleteClose = "incomplete-close",
     /// A fault kept a leaving member from being answered, or it had not finished joining.
     UnconfirmedLeave = "unconfirmed-leave",
+    /// The coordinator confirmed a leave and crashed before the others installed the next view.
+    CrashDuringLeave = "coordinator-crash-during-a-leave",
     /// The network dropped the announcement of a crash.
     LostSuspicion = "lost-suspicion",
     /// A survivor raised `TailUnknown`.

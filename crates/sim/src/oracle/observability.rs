@@ -23,12 +23,13 @@ pub fn check(h: &History) -> Vec<Violation> {
 /// Who is missing in the next view has asked to leave or was let go, or an application was told why.
 fn exclusion(h: &History, life: Life) -> Option<Violation> {
     let is_explained = |m: Uuid, until: usize| {
-        h.facts.iter().enumerate().any(|(i, f)| match f.what {
-            What::ToldOfSuspect(suspect) => suspect == m && i < until,
-            What::LeaveAsked => f.life == h.life_of(m) && i < until,
-            What::Rejoining(_) => f.life == h.life_of(m),
-            _ => false,
-        })
+        let leaves = h.life_of(m).and_then(|l| h.leave_of(l)).is_some_and(|i| i < until);
+        leaves
+            || h.facts.iter().enumerate().any(|(i, f)| match f.what {
+                What::ToldOfSuspect(suspect) => suspect == m && i < until,
+                What::Rejoining(_) => f.life == h.life_of(m),
+                _ => false,
+            })
     };
     h.views_of(life).windows(2).find_map(|pair| {
         let ((_, before), (at, view)) = (&pair[0], &pair[1]);
@@ -99,6 +100,17 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use rgroups_core::Pool;
+    use rgroups_core::protocols::primary::Minority;
+
+    #[test]
+    fn an_unrequested_leave_breaks_n1_unless_the_minority_must_leave() {
+        let mut h = together();
+        push(&mut h, C, What::Trace(Trace::Membership { state: "leaving" }));
+        install(&mut h, A, 4, A, &[A, B]);
+        assert_eq!(names(&check(&h)), ["N1"]);
+        h.primary.minority = Minority::Leave;
+        assert_eq!(check(&h), []);
+    }
 
     #[test]
     fn an_exclusion_without_an_accusation_breaks_n1() {

@@ -185,10 +185,8 @@ pub(super) fn refusals(h: &History) -> Vec<(Life, Time, Time)> {
 /// ever in a primary view, a new chain begins.
 fn broken_chain(h: &History) -> Vec<Violation> {
     let formed = formed(h);
-    let left_before = |m: &Uuid, i: usize| {
-        let asked = |l| h.facts_of(l).find(|(_, f)| matches!(f.what, What::LeaveAsked));
-        h.life_of(*m).and_then(asked).is_some_and(|(at, _)| at < i)
-    };
+    let left_before =
+        |m: &Uuid, i: usize| h.life_of(*m).is_some_and(|l| has_asked_to_leave(h, l, i));
     let mut found = Vec::new();
     for (i, pair) in formed.windows(2).enumerate() {
         let [(last_at, last), (at, next)] = pair else { continue };
@@ -267,7 +265,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
 }
 
 fn has_asked_to_leave(h: &History, life: Life, end: usize) -> bool {
-    h.facts_of(life).any(|(i, f)| i < end && matches!(f.what, What::LeaveAsked))
+    h.leave_of(life).is_some_and(|i| i < end)
 }
 
 /// P3: at rest everybody takes its view for the primary one, unless the majority was lost.
