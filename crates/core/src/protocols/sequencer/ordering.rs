@@ -208,7 +208,7 @@ impl Sequencer {
     /// Unicasts with our header.
     pub(super) fn receive_forwards(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
-        let waited = self.ordering.waiting();
+        let (waited, held) = (self.ordering.waiting(), self.ordering.held());
         batch.retain(|m| {
             if super::is_outside(m) {
                 return true;
@@ -245,6 +245,10 @@ impl Sequencer {
             self.take_forwarded(forwarded(seqno, rest, m.receipt), cx);
             false
         });
+        // A late forward can arrive after its message was delivered.
+        if self.ordering.held() > held {
+            self.drop_held_and_delivered(cx);
+        }
         if self.ordering.waiting() > waited {
             self.pump(cx);
         }
@@ -267,14 +271,18 @@ impl Sequencer {
 
     /// What came too early and was delivered meanwhile, through another sequencer, is done with.
     /// Its sender has it too, if it is one that agrees on last messages.
+    ///
+    /// Any other sender may still need it to be ordered again, so it is kept. Its credit is returned
+    /// anyway: it may be a late forward to a former sequencer, for which no view will come.
     pub(super) fn drop_held_and_delivered(&mut self, cx: &mut Cx<'_>) {
         let seen = self.delivering.seen();
-        self.ordering.held.retain(|f| {
-            let done = tag::repairs_tails(f.from) && seen.has(f.from, f.seqno);
-            if done {
-                f.settle(cx);
+        self.ordering.held.retain_mut(|f| {
+            if !seen.has(f.from, f.seqno) {
+                return true;
             }
-            !done
+            f.settle(cx);
+            f.receipt = Receipt::default();
+            !tag::repairs_tails(f.from)
         });
     }
 
