@@ -256,7 +256,10 @@ impl<'a> Run<'a> {
             Some(Limit::ConcurrentViews)
         } else if self.began_elsewhere(p, unknown, &lives) {
             Some(Limit::TailWithoutCommonStart)
-        } else if !tag::repairs_tails(own) && self.has_hidden_multicasts(p, unknown, &lives) {
+        } else if !tag::repairs_tails(own)
+            && (self.has_hidden_multicasts(p, unknown, &lives)
+                || self.has_hidden_sequencer_multicasts(p, unknown, &lives))
+        {
             Some(Limit::NoTailRepair)
         } else {
             None
@@ -319,6 +322,40 @@ impl<'a> Run<'a> {
             .iter()
             .any(|q| missed_a_merge(h, *q, p, unknown) || was_never_there(h, *q, p, unknown))
             || may_fail && (gone_on() || unknown.of.iter().any(unheard))
+    }
+
+    /// Whether a survivor may have missed a multicast of the removed sequencer that the others
+    /// received without delivering it: a message without loopback, or an announcement of uniform order.
+    fn has_hidden_sequencer_multicasts(
+        &self,
+        p: &Passage,
+        unknown: &Unknown,
+        lives: &[Life],
+    ) -> bool {
+        if !self.ordered || !unknown.of.contains(&p.from.coordinator()) {
+            return false;
+        }
+        let h = self.h;
+        let delivered = |l: Life, m: MessageId| {
+            let mut facts = h.facts_of(l).take_while(|(_, f)| f.at <= unknown.at);
+            facts.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
+        };
+        let missed_no_loopback = self.sent.iter().any(|(m, at)| {
+            let message = h.message(*m);
+            message.to.is_none()
+                && message.reliable
+                && !message.loopback
+                && (p.entered..p.at).contains(at)
+                && lives.contains(&message.sender)
+                && lives.iter().any(|l| *l != message.sender && !delivered(*l, *m))
+        });
+        // A survivor that missed an announcement still holds messages when the view ends.
+        let view_change = unknown.since..=unknown.at + LONGEST_WAIT;
+        let missed_announcement = |l: &Life| {
+            h.facts_of(*l)
+                .any(|(_, f)| matches!(f.what, What::NotUniform) && view_change.contains(&f.at))
+        };
+        missed_no_loopback || lives.iter().any(missed_announcement)
     }
 
     /// Whether the tail may have had multicasts that no application sees: fragments of a message
