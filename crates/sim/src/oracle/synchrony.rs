@@ -7,6 +7,7 @@
 use super::convergence::alive_at;
 use super::faults::Faults;
 use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
+use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, Phase, What};
@@ -42,11 +43,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         let next = stay.next.as_ref().map(|v| v.id);
         by_views.entry((stay.view.id, next)).or_default().push(stay);
     }
-    let sent_in = sent_in(h);
+    let (sent_in, transfers) = (sent_in(h), Transfers::of(h));
     let mut found = Vec::new();
     for together in by_views.values() {
         for (i, a) in together.iter().enumerate() {
-            found.extend(together[..i].iter().filter_map(|b| difference(h, c, a, b, &sent_in)));
+            let others = together[..i].iter();
+            found.extend(others.filter_map(|b| difference(h, c, a, b, &sent_in, &transfers)));
         }
     }
     found
@@ -205,6 +207,7 @@ fn difference(
     a: &Stay,
     b: &Stay,
     sent_in: &BTreeMap<MessageId, ViewId>,
+    transfers: &Transfers,
 ) -> Option<Violation> {
     // The limit under which `lacks` need not have delivered `m` in the view; `Err` if it has it in another way.
     let excuse = |m: &MessageId, has: &Stay, lacks: &Stay| {
@@ -213,8 +216,7 @@ fn difference(
             let taken = |f: &Fact| matches!(&f.what, What::StateTaken(s) if s.contains(m));
             h.facts_of(lacks.life).any(|(_, f)| taken(f))
         };
-        // A sender that wants no copy has none, and neither has a state that it provides.
-        let no_copy = !message.loopback && (c.states || lacks.life == message.sender);
+        let no_copy = !message.loopback && lacks.life == message.sender;
         if !message.reliable || no_copy || in_a_state() {
             return Err(());
         }
@@ -237,8 +239,12 @@ fn difference(
             last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
         };
         let fragmented = message.size as u64 > c.frag_size;
+        // The state of a sender that wants no copy does not contain the message.
+        let incomplete_state = transfers.limit(lacks.life, *m, usize::MAX);
         Ok(if a.told || b.told {
             Some(Limit::UnsynchronizedView)
+        } else if !message.loopback && incomplete_state.is_some() {
+            incomplete_state
         } else if fragmented && (sent_before_join || joined_midway()) {
             Some(Limit::SentBeforeJoin)
         } else if c.ordered && skipped_a_view(h, has) {
