@@ -324,8 +324,8 @@ impl<'a> Run<'a> {
             || may_fail && (gone_on() || unknown.of.iter().any(unheard))
     }
 
-    /// Whether a survivor may have missed a multicast of the removed sequencer that the others
-    /// received without delivering it: a message without loopback, or an announcement of uniform order.
+    /// Whether the survivors may differ in a multicast of the removed sequencer that is not delivered:
+    /// a sender's own copy of a message without loopback, or an announcement of uniform order.
     fn has_hidden_sequencer_multicasts(
         &self,
         p: &Passage,
@@ -340,14 +340,22 @@ impl<'a> Run<'a> {
             let mut facts = h.facts_of(l).take_while(|(_, f)| f.at <= unknown.at);
             facts.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
         };
+        // The history does not show whether a sender got its own copy, unless it delivered a later one.
+        let delivered_later = |l: Life, sent_at: usize| {
+            self.sent.iter().any(|(m, at)| {
+                let message = h.message(*m);
+                *at > sent_at && message.to.is_none() && message.ordered && delivered(l, *m)
+            })
+        };
         let missed_no_loopback = self.sent.iter().any(|(m, at)| {
             let message = h.message(*m);
             message.to.is_none()
-                && message.reliable
+                && message.ordered
                 && !message.loopback
                 && (p.entered..p.at).contains(at)
                 && lives.contains(&message.sender)
-                && lives.iter().any(|l| *l != message.sender && !delivered(*l, *m))
+                && (!delivered_later(message.sender, *at)
+                    || lives.iter().any(|l| *l != message.sender && !delivered(*l, *m)))
         });
         // A survivor that missed an announcement still holds messages when the view ends.
         let view_change = unknown.since..=unknown.at + LONGEST_WAIT;
