@@ -117,7 +117,13 @@ impl<'a> Pair<'a> {
         let at_b = loop {
             let Some(at_b) = self.common_change(last) else { return };
             let next = &a.views[last + 1];
-            if separates(next, a.id, b.id) {
+            // Limit: "Lost sequencer tail". The sequencer's stream holds messages of live senders.
+            let sequencer = a.views[last].view.members[0];
+            let mut notices = next.notices.iter().chain(&b.views[at_b + 1].notices);
+            let in_lost_tail = is_ordered(history, send)
+                && delivery.view == Some(last)
+                && notices.any(|n| matches!(n, Notice::TailUnknown(of) if of.contains(&sequencer)));
+            if in_lost_tail || separates(next, a.id, b.id) {
                 return;
             } else if !next.view.members.contains(&sender.id) {
                 break at_b;

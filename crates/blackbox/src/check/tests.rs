@@ -353,6 +353,21 @@ fn members_deliver_the_same_between_two_views_unless_told_otherwise() {
 }
 
 #[test]
+fn a_reported_sequencer_tail_explains_a_difference_found_at_a_later_removal() {
+    for event in [false, true] {
+        let mut s = Script::new(Stack::UdpNew, Ordering::Total);
+        let m = s.send(C);
+        s.deliver(&[A], m);
+        if event {
+            s.log(B, Record::Notice(Notice::TailUnknown(vec![A])));
+        }
+        s.view(ALL, 2, &[B, A, C]);
+        s.view(&[A, B], 3, &[B, A]);
+        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
+    }
+}
+
+#[test]
 fn survivors_agree_on_the_tail_unless_told_otherwise() {
     for (stack, event, bad) in
         [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]

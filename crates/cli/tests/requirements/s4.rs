@@ -182,9 +182,13 @@ fn a_callback_that_failed_is_reported_as_such() {
         }
     }
     c.failing("C", false);
-    let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
-    complete(&mut c, m, SECOND);
-    assert_eq!(outcome(&c, m).expect("it has").acknowledged.len(), 3);
+    // The first of these covers the second failure, which nobody has been told of yet.
+    for (failed, acknowledged) in [(1, 2), (0, 3)] {
+        let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
+        complete(&mut c, m, SECOND);
+        let o = outcome(&c, m).expect("it has");
+        assert_eq!((o.failed.len(), o.acknowledged.len()), (failed, acknowledged));
+    }
 }
 
 /// JGroups, told to wait for ever with all traffic dropped, returned normally after 1.85 s (X1).
