@@ -1,6 +1,10 @@
 //! What happened in a run, as the oracles read it: every fact once, in the order in which it
 //! happened.
 
+mod facts;
+
+pub use facts::Facts;
+
 use crate::cluster::Errand;
 use crate::connections::Life;
 use crate::network::Host;
@@ -30,7 +34,7 @@ pub struct History {
     /// All calls of methods; [`number`](crate::cluster::number) of one is the index.
     pub calls: Vec<MadeCall>,
     /// What happened.
-    pub facts: Vec<Fact>,
+    pub facts: Facts,
     /// The settings of PRIMARY; the defaults if the stack has none.
     pub primary: PrimaryConfig,
     by_identity: BTreeMap<Uuid, Life>,
@@ -388,19 +392,20 @@ impl History {
 
     /// The facts of one incarnation with their positions.
     pub fn facts_of(&self, life: Life) -> impl Iterator<Item = (usize, &Fact)> {
-        self.facts.iter().enumerate().filter(move |(_, f)| f.life == Some(life))
+        self.facts.of(life)
     }
 
     /// The position at which a phase begins.
     #[must_use]
     pub fn phase(&self, phase: Phase) -> Option<usize> {
-        self.facts.iter().position(|f| matches!(f.what, What::Phase(p) if p == phase))
+        self.facts.phase(phase)
     }
 
     /// The views of one incarnation with the positions at which they were installed.
     #[must_use]
     pub fn views_of(&self, life: Life) -> Vec<(usize, Arc<View>)> {
-        self.facts_of(life)
+        self.facts
+            .lifecycle_of(life)
             .filter_map(|(i, f)| match &f.what {
                 What::View(v) => Some((i, v.clone())),
                 _ => None,
@@ -411,7 +416,8 @@ impl History {
     /// Where the incarnation ended (killed, or left), if it did.
     #[must_use]
     pub fn end_of(&self, life: Life) -> Option<usize> {
-        self.facts_of(life)
+        self.facts
+            .lifecycle_of(life)
             .find(|(_, f)| matches!(f.what, What::Died { .. } | What::Left { .. }))
             .map(|(i, _)| i)
     }
@@ -421,7 +427,8 @@ impl History {
     #[must_use]
     pub fn leave_of(&self, life: Life) -> Option<usize> {
         let automatic = self.primary.minority == Minority::Leave;
-        self.facts_of(life)
+        self.facts
+            .lifecycle_of(life)
             .find(|(_, f)| match f.what {
                 What::LeaveAsked => true,
                 What::Trace(Trace::Membership { state: "leaving" }) => automatic,
@@ -433,7 +440,8 @@ impl History {
     /// Where it began to leave or ended: what is promised to members ends here.
     #[must_use]
     pub fn departure_of(&self, life: Life) -> Option<usize> {
-        self.facts_of(life)
+        self.facts
+            .lifecycle_of(life)
             .find(|(_, f)| {
                 matches!(f.what, What::Died { .. } | What::Left { .. } | What::LeaveAsked)
             })

@@ -79,7 +79,8 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
     let mut b = BytesMut::with_capacity(size);
     b.put_u32(MARK);
     b.put_u32(message.0);
-    b.extend((SMALLEST..size).map(|i| filler(message, i)));
+    b.resize(size, 0);
+    b.iter_mut().enumerate().skip(SMALLEST).for_each(|(i, byte)| *byte = filler(message, i));
     b.freeze()
 }
 
@@ -88,7 +89,7 @@ pub fn make(message: MessageId, size: usize) -> Bytes {
 pub fn read(bytes: &[u8]) -> Option<MessageId> {
     let mark = u32::from_be_bytes(bytes.get(0..4)?.try_into().ok()?);
     let message = MessageId(u32::from_be_bytes(bytes.get(4..8)?.try_into().ok()?));
-    let whole = bytes.iter().enumerate().skip(SMALLEST).all(|(i, b)| *b == filler(message, i));
+    let whole = *bytes == *make(message, bytes.len());
     (mark == MARK && whole).then_some(message)
 }
 

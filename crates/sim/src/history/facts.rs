@@ -1,0 +1,108 @@
+//! The facts of a run, indexed by incarnation.
+
+use super::{Fact, Phase, What};
+use crate::connections::Life;
+use rgroups_core::Trace;
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+
+/// A list of facts in the order in which they happened.
+///
+/// Oracles look up a member's views once per message or RPC, so scanning the list would be
+/// quadratic. The index is built on first use and discarded by any mutable access.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    list: Vec<Fact>,
+    index: OnceLock<Index>,
+}
+
+/// Positions in the list, in ascending order.
+#[derive(Clone, Debug, Default)]
+struct Index {
+    all: BTreeMap<Life, Vec<usize>>,
+    lifecycle: BTreeMap<Life, Vec<usize>>,
+    phases: Vec<(Phase, usize)>,
+}
+
+impl Facts {
+    /// The facts of one incarnation, with their positions.
+    pub(super) fn of(&self, life: Life) -> impl Iterator<Item = (usize, &Fact)> {
+        self.at(self.index().all.get(&life))
+    }
+
+    /// The views and membership state changes of one incarnation, with their positions.
+    pub(super) fn lifecycle_of(&self, life: Life) -> impl Iterator<Item = (usize, &Fact)> {
+        self.at(self.index().lifecycle.get(&life))
+    }
+
+    /// The position at which `phase` first begins.
+    pub(super) fn phase(&self, phase: Phase) -> Option<usize> {
+        self.index().phases.iter().find(|(p, _)| *p == phase).map(|(_, i)| *i)
+    }
+
+    fn at<'a>(
+        &'a self,
+        positions: Option<&'a Vec<usize>>,
+    ) -> impl Iterator<Item = (usize, &'a Fact)> {
+        positions.into_iter().flatten().map(|i| (*i, &self.list[*i]))
+    }
+
+    fn index(&self) -> &Index {
+        self.index.get_or_init(|| {
+            let mut index = Index::default();
+            for (i, fact) in self.list.iter().enumerate() {
+                if let What::Phase(phase) = fact.what {
+                    index.phases.push((phase, i));
+                }
+                let Some(life) = fact.life else { continue };
+                index.all.entry(life).or_default().push(i);
+                if is_lifecycle(&fact.what) {
+                    index.lifecycle.entry(life).or_default().push(i);
+                }
+            }
+            index
+        })
+    }
+}
+
+fn is_lifecycle(what: &What) -> bool {
+    matches!(
+        what,
+        What::View(_)
+            | What::LeaveAsked
+            | What::Left { .. }
+            | What::Died { .. }
+            | What::Trace(Trace::Membership { .. })
+    )
+}
+
+impl Deref for Facts {
+    type Target = Vec<Fact>;
+
+    fn deref(&self) -> &Vec<Fact> {
+        &self.list
+    }
+}
+
+impl DerefMut for Facts {
+    fn deref_mut(&mut self) -> &mut Vec<Fact> {
+        self.index.take();
+        &mut self.list
+    }
+}
+
+impl FromIterator<Fact> for Facts {
+    fn from_iter<I: IntoIterator<Item = Fact>>(facts: I) -> Self {
+        Self { list: facts.into_iter().collect(), index: OnceLock::new() }
+    }
+}
+
+impl<'a> IntoIterator for &'a Facts {
+    type Item = &'a Fact;
+    type IntoIter = std::slice::Iter<'a, Fact>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.list.iter()
+    }
+}
