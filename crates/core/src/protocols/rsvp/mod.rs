@@ -180,7 +180,9 @@ impl Protocol for Rsvp {
             }
             (Dir::Up, Event::SyncArrived { from, id }) => self.arrived(*from, *id, cx),
             (Dir::Up, Event::SyncCovered { id, by }) => self.covered(*id, *by, cx),
-            (Dir::Down, Event::Closing | Event::Disconnect) => {
+            // The calls of the application are withdrawn one by one after this event.
+            (Dir::Down, Event::Closing) => self.close_flushes(cx),
+            (Dir::Down, Event::Disconnect) => {
                 self.close(cx);
                 self.close_flushes(cx);
             }

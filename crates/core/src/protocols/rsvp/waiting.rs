@@ -403,8 +403,10 @@ impl Rsvp {
             return false;
         };
         let (id, admitted) = (*id, sync.admitted);
-        if admitted && cause != Withdrawal::Expired {
-            self.finish(id, SyncEnd::Abandoned, cx);
+        match cause {
+            Withdrawal::Cancelled if admitted => self.finish(id, SyncEnd::Abandoned, cx),
+            Withdrawal::Closed if admitted => self.finish(id, SyncEnd::Closed, cx),
+            Withdrawal::Cancelled | Withdrawal::Closed | Withdrawal::Expired => {}
         }
         admitted
     }
