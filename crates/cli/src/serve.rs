@@ -24,6 +24,7 @@ struct Served {
 pub(crate) async fn run(a: &ServeArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
+    events.ignore_messages();
     let (tell, mut served) = mpsc::unbounded_channel();
     let command: Arc<[String]> = a.command.clone().into();
     let handler = move |by: Caller, args: Vec<ObjectValue>| {

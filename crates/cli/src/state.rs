@@ -215,6 +215,7 @@ async fn put(a: &StatePutArgs, json: bool) -> Result<u8, Failure> {
     File::open(&a.file)
         .map_err(|e| Failure::run(format!("cannot read {}: {e}", a.file.display())))?;
     let (ch, mut events) = join::join_for_state(&a.cluster, &a.join, a.protocol).await?;
+    events.ignore_messages();
     let outcome = tokio::select! {
         served = serve(a, &ch, &mut events, json) => served,
         code = signals.next() => Ok(code),

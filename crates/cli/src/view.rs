@@ -15,6 +15,7 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let (ch, mut events) = join::join(&a.cluster, &a.join).await?;
+    events.ignore_messages();
     let mut decided_by = Instant::now() + DECIDED_WITHIN;
     let code = loop {
         tokio::select! {

@@ -199,6 +199,24 @@ fn another_sender_is_no_failure_for_a_multicast_but_is_for_a_unicast() {
 }
 
 #[test]
+fn commands_that_discard_messages_do_not_confirm_them() {
+    let file = TempFile::new("served-state");
+    std::fs::write(&file.0, "state").unwrap();
+    let commands: [(&[&str], &[&str]); 3] = [
+        (&["view"], &["--follow"]),
+        (&["serve"], &["echo", "--", "true"]),
+        (&["state", "put"], &[file.path()]),
+    ];
+    for (command, args) in commands {
+        let net = Net::udp();
+        let mut member = net.start_words(command, "B", args);
+        wait_for_size(&mut member, 1);
+        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).end(PATIENCE);
+        assert_not_confirmed_by(&sender, "B", &["not_receiving"]);
+    }
+}
+
+#[test]
 fn senders_that_come_and_go_do_not_fail_each_other() {
     let net = Net::udp();
     let _b = recv(&net, "B", 1, &["--summary"]);

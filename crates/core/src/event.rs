@@ -331,8 +331,8 @@ pub enum Query {
     DeliveredAhead,
     /// How far were the last members delivered that have left, the latest first? (reliable multicast)
     FormerMembers,
-    /// What is the last sequence number that this member used before the installed view, which
-    /// reunited it with us? (reliable multicast, with view synchrony; `Answer::Number`)
+    /// The last sequence number that the given member used before the installed merged view.
+    /// (reliable multicast, with view synchrony; `Answer::Number`)
     MergeBoundary(Uuid),
     /// How large a state may be? (state transfer)
     StateLimit,
@@ -355,7 +355,7 @@ pub enum Query {
     /// How long may a send of this pool wait for credit before it fails? (flow control, if calls are
     /// to fail at all)
     SendPatience(Pool),
-    /// What does a send wait for whose message has the flag `RSVP`? (RSVP)
+    /// The level and timeout that apply to a message flagged `RSVP`. (RSVP)
     SyncDefaults,
     /// Does the stack have this? (layers that the application calls)
     Offers(Service),
@@ -399,7 +399,7 @@ pub enum Answer {
     Patience(core::time::Duration),
     /// To `SyncDefaults`.
     SyncDefaults {
-        /// What counts as received.
+        /// The acknowledgement level.
         level: crate::SyncLevel,
         /// `RSVP.timeout`.
         timeout: core::time::Duration,

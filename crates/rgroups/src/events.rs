@@ -113,7 +113,8 @@ pub(crate) enum Happening {
 /// is returned, and synchronous sends list the member in
 /// [`not_receiving`](crate::SyncOutcome::not_receiving). If the reader had begun to read messages,
 /// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
-/// dropped by a panic, so are the current message and all later ones.
+/// dropped by a panic, so are the current message and all later ones. To keep the other events, use
+/// [`Events::ignore_messages`].
 #[derive(Debug)]
 pub struct Events {
     owner: Arc<Owner>,
@@ -128,6 +129,8 @@ pub struct Events {
     last: Option<(Uuid, u32)>,
     /// Whether a message was ever returned.
     has_read: bool,
+    /// Set by [`Events::ignore_messages`].
+    ignores_messages: bool,
     /// Consumed, not yet reported.
     owed: Vec<Consumed>,
     owed_weight: u64,
@@ -185,6 +188,7 @@ impl Events {
             held_weight: 0,
             last: None,
             has_read: false,
+            ignores_messages: false,
             owed: Vec::new(),
             owed_weight: 0,
             cut: None,
@@ -262,6 +266,17 @@ impl Events {
         if let Some(held) = self.held.iter_mut().rev().find(|c| Some((c.from, c.place)) == last) {
             held.disposition = Disposition::Failed;
         }
+    }
+
+    /// Stops returning messages, for a member that only needs views and other events.
+    ///
+    /// Messages that were not returned yet are discarded as the stream is polled. Their credit is
+    /// returned, and synchronous sends list this member in
+    /// [`not_receiving`](crate::SyncOutcome::not_receiving) instead of `acknowledged`. Keep polling
+    /// the stream, or senders wait for this member. This cannot be undone.
+    pub fn ignore_messages(&mut self) {
+        self.settle();
+        self.ignores_messages = true;
     }
 
     fn take_ready(&mut self) -> Option<Event> {
@@ -373,6 +388,17 @@ impl Events {
     }
 
     fn take_happening(&mut self) -> Option<Happening> {
+        loop {
+            match self.dequeue()? {
+                Happening::Event(Event::Message(_)) if self.ignores_messages => {
+                    self.settle_as(Disposition::NotReceiving);
+                }
+                happening => return Some(happening),
+            }
+        }
+    }
+
+    fn dequeue(&mut self) -> Option<Happening> {
         self.look_for_cut();
         loop {
             if let Some(m) = self.batch.next() {
@@ -456,7 +482,8 @@ impl Drop for Events {
         let panicked = std::thread::panicking();
         self.settle_as(if panicked { Disposition::Failed } else { Disposition::Handled });
         let later = if panicked { Disposition::Failed } else { Disposition::NotReceiving };
-        let unread = if self.has_read { Disposition::Failed } else { later };
+        let unread =
+            if self.has_read && !self.ignores_messages { Disposition::Failed } else { later };
         while self.take_ready().is_some() {}
         self.settle_as(unread);
         self.report();

@@ -104,6 +104,32 @@ fn a_pure_sender_is_neither_acknowledged_nor_a_failure() {
     }
 }
 
+#[test]
+fn a_member_that_ignores_messages_gets_views_and_is_not_acknowledged() {
+    let (Member { ch: a, events: own }, b, mut events) = pair();
+    drop(own);
+    events.ignore_messages();
+    let reader = thread::spawn(move || {
+        loop {
+            match block_on(events.next()).expect("open") {
+                Event::Message(m) => panic!("{m:?} was returned"),
+                Event::View(v) if v.members().len() == 1 => return,
+                _ => {}
+            }
+        }
+    });
+    // More than the credit of one receiver.
+    for _ in 0..200 {
+        block_on(a.send(Message::multicast(vec![0; 50_000]))).expect("sent");
+    }
+    for outcome in [send_and_wait(&a, Message::multicast("x")), flush(&a)] {
+        assert!(outcome.not_receiving.contains(&b.address()), "{outcome:?}");
+        assert!(outcome.is_success());
+    }
+    block_on(a.close()).expect("closed");
+    reader.join().expect("no message was returned");
+}
+
 /// Waits until `ch` has received `count` messages, read or not.
 fn await_received(ch: &Channel, count: u64) {
     let deadline = std::time::Instant::now() + PATIENCE;

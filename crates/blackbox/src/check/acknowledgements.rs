@@ -77,7 +77,7 @@ fn check_outcome(
     });
 }
 
-/// What the calls of `caller` claim about `receiver`.
+/// Checks the outcomes that `caller` reported against the log of `receiver`.
 struct Claims<'a> {
     history: &'a History,
     caller: &'a MemberLog,

@@ -168,7 +168,7 @@ pub(crate) struct SimShape {
     /// The policy of PRIMARY: `keep_majority`, `static_quorum` or `keep_oldest`.
     #[arg(long)]
     pub(crate) policy: Option<String>,
-    /// What a member outside the primary view does: report, refuse or leave.
+    /// The behaviour of a member outside the primary view: report, refuse or leave.
     #[arg(long)]
     pub(crate) minority: Option<String>,
     /// The transport: udp, tcp or inproc; default: drawn for each seed.

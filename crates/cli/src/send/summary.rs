@@ -7,7 +7,7 @@ use crate::totals::Totals;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// What was sent and which members have it.
+/// The totals of a transfer and the status of each recipient.
 pub(super) struct Summary {
     pub(super) totals: Totals,
     pub(super) elapsed: Duration,
@@ -97,7 +97,7 @@ impl Summary {
             let names: Vec<String> = failed.map(|m| output::escaped(&m.name)).collect();
             format!("not confirmed by {}", names.join(", "))
         } else if self.members.is_empty() {
-            "to nobody: no other member is there".to_owned()
+            "no other member in the group".to_owned()
         } else if confirmed < self.members.len() {
             format!("confirmed by {confirmed} of {} other members", self.members.len())
         } else if confirmed == 1 {

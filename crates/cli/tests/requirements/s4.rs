@@ -182,7 +182,7 @@ fn a_callback_that_failed_is_reported_as_such() {
         }
     }
     c.failing("C", false);
-    // The first of these covers the second failure, which nobody has been told of yet.
+    // The first of these covers the second failure, which has not been reported yet.
     for (failed, acknowledged) in [(1, 2), (0, 3)] {
         let m = send(&mut c, "A", &waiting(sync(SyncLevel::OnDeliver)));
         complete(&mut c, m, SECOND);

@@ -195,11 +195,8 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
             let mut during = views[first..].iter().take_while(|(i, _)| *i < call.ended);
             during.any(|(_, v)| !v.contains(other) || v.reunites(caller, failed))
         };
-        let crashed =
-            h.end_of(call.caller).is_some_and(|end| matches!(h.facts[end].what, What::Died { .. }));
         let limit = (separated(call.caller, failed) || separated(*member, caller))
-            .then_some(Limit::SeparatedMembers)
-            .or(crashed.then_some(Limit::CrashedSender));
+            .then_some(Limit::SeparatedMembers);
         if tally::violates("H6", reported, limit) {
             let why = format!("{} acknowledged although it failed #{}", h.name(*member), m.0);
             found.push(call.violation(h, "H6", &why));

@@ -95,8 +95,7 @@ impl Gms {
         match self.successor(local) {
             Some(of) => self.ask(of, cx),
             None => {
-                // Alone, or everybody else leaves as well: nobody stays who could be told, and those
-                // that asked us have nobody else to let them go.
+                // No member remains to become coordinator, so this one confirms the pending leaves.
                 self.let_leavers_go(cx);
                 self.confirm_leave(local, cx);
             }

@@ -99,11 +99,14 @@ impl Streams {
         if !self.sent_unordered || cx.ask_below(&Query::Sequencer).is_none() {
             return;
         }
-        let Some(Answer::Digest(digest)) = cx.ask_below(&Query::Digest) else { return };
+        let of = |member| match cx.ask_below(&Query::DigestOf(member)) {
+            Some(Answer::Digest(digest)) => digest.get(member),
+            _ => None,
+        };
         let position = match Path::of(m, true, cx) {
-            Path::Ordered => digest.get(cx.local()).map(|p| (OWN_POSITION, p.received)),
+            Path::Ordered => of(cx.local()).map(|p| (OWN_POSITION, p.received)),
             Path::Regular | Path::OutOfBand => {
-                digest.get(sequencer).map(|p| (ORDERED_POSITION, p.delivered))
+                of(sequencer).map(|p| (ORDERED_POSITION, p.delivered))
             }
         };
         if let Some((kind, seqno)) = position {

@@ -57,8 +57,8 @@ const MISSES_VIEW: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How many members may decide, one after the other.
 const DECIDERS: usize = 3;
-/// How long a member that keeps no copies remembers a decision. It has no stability to tell it
-/// that nobody will ask any more.
+/// How long a member that keeps no copies remembers a decision. Without stability, it cannot
+/// know when the last request has arrived.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// How many views are remembered for which a decision holds.
 const MOST_VIEWS: usize = 64;
@@ -339,7 +339,7 @@ impl ReliableMulticast {
             frozen.cut = Some(cut.clone());
             match repairs {
                 true => self.counters.received += hand_up(*of, window, cut, cx),
-                // What waits behind a gap is of no use to anybody.
+                // Messages behind a gap can no longer be delivered.
                 false => *window = super::Window::new(own.delivered, self.settings.limits),
             }
         }
