@@ -167,8 +167,8 @@ impl Backlog {
         Some(w.msg)
     }
 
-    /// Takes back what the call `op` sent and what belongs to it: a message whose first fragment
-    /// still waits is withdrawn whole.
+    /// Withdraws the messages of the call `op` from every queue, each with all its fragments. A send
+    /// to a subset of the view has one copy per destination.
     pub(super) fn withdraw(
         &mut self,
         op: OpId,
@@ -177,23 +177,21 @@ impl Backlog {
         cx: &mut Cx<'_>,
     ) {
         let was_full = self.is_full();
-        let found = self.lines.iter().find_map(|(dest, line)| {
-            let at = line.list.iter().position(|w| w.op() == Some(op))?;
-            Some((*dest, at))
-        });
-        let Some((dest, first)) = found else { return };
-        let Some(line) = self.lines.get_mut(&dest) else { return };
-        let group = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
-        let whole = group(&line.list[first]);
-        let rest = line.list.iter().skip(first + 1);
-        let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
-        let taken: Vec<Waiting> = line.list.drain(first..=first + siblings).collect();
-        for mut w in taken {
-            self.forget(&w);
-            let why = cause.refusal(|| by(dest));
-            cx.discard(&mut w.msg, why);
+        for dest in self.lines.keys().copied().collect::<Vec<_>>() {
+            let Some(line) = self.lines.get_mut(&dest) else { continue };
+            let Some(first) = line.list.iter().position(|w| w.op() == Some(op)) else { continue };
+            let group = |w: &Waiting| fragment_of(&w.msg).map(|(id, _)| id);
+            let whole = group(&line.list[first]);
+            let rest = line.list.iter().skip(first + 1);
+            let siblings = rest.take_while(|w| whole.is_some() && group(w) == whole).count();
+            let taken: Vec<Waiting> = line.list.drain(first..=first + siblings).collect();
+            for mut w in taken {
+                self.forget(&w);
+                let why = cause.refusal(|| by(dest));
+                cx.discard(&mut w.msg, why);
+            }
+            self.end_if_empty(dest, cx);
         }
-        self.end_if_empty(dest, cx);
         self.say_if_room(was_full, cx);
     }
 

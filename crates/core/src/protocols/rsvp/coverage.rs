@@ -81,6 +81,11 @@ impl Streams {
         }
     }
 
+    /// The number of the installed view.
+    pub(super) fn view(&self) -> u64 {
+        self.view
+    }
+
     /// Notes an outgoing message.
     pub(super) fn note_sent(&mut self, m: &Message) {
         self.sent_unordered |= m.has(Flags::OOB | Flags::NO_TOTAL_ORDER)

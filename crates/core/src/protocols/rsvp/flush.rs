@@ -13,7 +13,7 @@
 
 use super::Rsvp;
 use super::coverage::is_delivered;
-use super::flush_payload::{FlushPayload, Status, Step};
+use super::flush_payload::{FlushPayload, Positions, Status, Step};
 use super::inbox::Source;
 use crate::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::queued::{Filter, Paths};
@@ -74,6 +74,8 @@ struct Flush {
     unasked: Vec<Uuid>,
     /// What is to be reached, of each sender.
     target: BTreeMap<Uuid, i64>,
+    /// The highest view number in which a part of the target was named or removed.
+    view: u64,
     /// Who has not reached it.
     awaited: Vec<Uuid>,
     /// Who has, and with which status.
@@ -84,13 +86,16 @@ struct Flush {
 }
 
 impl Flush {
-    fn list(&self) -> Vec<(Uuid, i64)> {
-        self.target.iter().map(|(m, n)| (*m, *n)).collect()
+    fn positions(&self) -> Positions {
+        Positions { view: self.view, streams: self.target.iter().map(|(m, n)| (*m, *n)).collect() }
     }
 
-    /// More is known to have been sent.
-    fn raise(&mut self, list: &[(Uuid, i64)], view: Option<&View>) {
-        for (m, n) in list.iter().filter(|(m, _)| view.is_some_and(|v| v.contains(*m))) {
+    /// Extends the target by the answer of a member.
+    fn raise(&mut self, sent: &Positions, view: Option<&View>) {
+        self.view = self.view.max(sent.view);
+        // A sender that only a later view contains must stay in the target.
+        let applies = |m: Uuid| view.is_some_and(|v| v.contains(m) || v.id.id < sent.view);
+        for (m, n) in sent.streams.iter().filter(|(m, _)| applies(*m)) {
             let known = self.target.entry(*m).or_insert(*n);
             *known = (*known).max(*n);
         }
@@ -165,6 +170,7 @@ impl Rsvp {
             until,
             unasked,
             target: BTreeMap::new(),
+            view: self.streams.view(),
             awaited,
             reached: Vec::new(),
             by_stability: Vec::new(),
@@ -196,7 +202,7 @@ impl Rsvp {
         };
         let ready = remove_if(&mut self.flushes.asks, is_ready);
         for (caller, number) in ready {
-            let sent = Self::what_was_sent(cx);
+            let sent = Positions { view: self.streams.view(), streams: Self::what_was_sent(cx) };
             match caller == cx.local() {
                 true => self.heard_sent(number, caller, &sent, cx),
                 false => {
@@ -234,18 +240,18 @@ impl Rsvp {
             flush.repeat_at = now + REPEAT_AFTER;
             let (to, step) = match flush.unasked.is_empty() {
                 false => (flush.unasked.clone(), Step::Ask),
-                true => (flush.awaited.clone(), Step::Reach(flush.list())),
+                true => (flush.awaited.clone(), Step::Reach(flush.positions())),
             };
             let payload = FlushPayload { number: *number, step };
             for m in to.into_iter().filter(|m| *m != local && tag::flushes(*m)) {
                 cx.send_down(payload.message(m));
             }
             if flush.unasked.is_empty() && flush.awaited.contains(&local) {
-                visits.push((*number, flush.list()));
+                visits.push((*number, flush.positions()));
             }
         }
-        for (number, list) in visits {
-            self.visit(local, number, list, cx);
+        for (number, target) in visits {
+            self.visit(local, number, &target, cx);
         }
         let next = self.flushes.own.values().map(|f| match f.until {
             Some(until) => f.repeat_at.min(until),
@@ -265,17 +271,17 @@ impl Rsvp {
         match payload.step {
             Step::Ask if self.flushes.asks.contains_key(&(from, number)) => {}
             Step::Ask => insert_bounded(&mut self.flushes.asks, (from, number), Ask::Received),
-            Step::Sent(list) => self.heard_sent(number, from, &list, cx),
-            Step::Reach(list) => self.visit(from, number, list, cx),
+            Step::Sent(sent) => self.heard_sent(number, from, &sent, cx),
+            Step::Reach(target) => self.visit(from, number, &target, cx),
             Step::Reached(status) => self.reached(number, from, Some(status), cx),
         }
     }
 
-    fn heard_sent(&mut self, number: u64, from: Uuid, list: &[(Uuid, i64)], cx: &mut Cx<'_>) {
+    fn heard_sent(&mut self, number: u64, from: Uuid, sent: &Positions, cx: &mut Cx<'_>) {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
         let Some(at) = flush.unasked.iter().position(|m| *m == from) else { return };
         flush.unasked.remove(at);
-        flush.raise(list, cx.group().view.as_deref());
+        flush.raise(sent, cx.group().view.as_deref());
         self.asked_all(number, cx);
     }
 
@@ -288,12 +294,12 @@ impl Rsvp {
         }
     }
 
-    /// `caller` wants to know when all of `list` is delivered here. What is missing of it is asked
-    /// for.
-    fn visit(&mut self, caller: Uuid, number: u64, list: Vec<(Uuid, i64)>, cx: &mut Cx<'_>) {
+    /// Starts waiting for `target` on behalf of `caller`, and requests the missing messages. A target
+    /// of a later view is ignored; the caller repeats it.
+    fn visit(&mut self, caller: Uuid, number: u64, target: &Positions, cx: &mut Cx<'_>) {
         let key = (caller, number);
-        if !self.flushes.visits.contains_key(&key) {
-            let pairs = list.iter().filter(|(m, _)| cx.is_member(*m));
+        if target.view <= self.streams.view() && !self.flushes.visits.contains_key(&key) {
+            let pairs = target.streams.iter().filter(|(m, _)| cx.is_member(*m));
             let sent: Digest = pairs
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
@@ -392,7 +398,10 @@ impl Rsvp {
             let gone = flush.awaited.iter().copied().filter(|m| !stays(m));
             flush.left.extend(gone.collect::<Vec<_>>());
             flush.awaited.retain(stays);
-            flush.target.retain(|m, _| view.contains(*m));
+            if view.id.id >= flush.view {
+                flush.view = view.id.id;
+                flush.target.retain(|m, _| view.contains(*m));
+            }
             let asked_before = flush.unasked.is_empty();
             flush.unasked.retain(stays);
             if flush.awaited.is_empty() {

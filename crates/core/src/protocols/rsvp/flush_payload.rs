@@ -19,12 +19,21 @@ const ENTRY: usize = 16 + 8;
 pub(super) enum Step {
     /// What have you multicast so far?
     Ask,
-    /// This, and of members that cannot be asked I have received this.
-    Sent(Vec<(Uuid, i64)>),
-    /// Tell me when you have delivered all of this.
-    Reach(Vec<(Uuid, i64)>),
+    /// The last multicasts of the answering member, its sequencer, and members that cannot be asked.
+    Sent(Positions),
+    /// Requests an answer once these positions are consumed.
+    Reach(Positions),
     /// I have consumed it.
     Reached(Status),
+}
+
+/// Positions in the multicast streams of a view.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Positions {
+    /// The number of the view. Installing it ends the streams of the members that it removed.
+    pub(super) view: u64,
+    /// A sequence number for each listed sender.
+    pub(super) streams: Vec<(Uuid, i64)>,
 }
 
 /// What a member has done with the multicasts that it consumed.
@@ -62,8 +71,8 @@ impl Encode for FlushPayload {
     fn encode(&self, w: &mut impl Writer) {
         let (kind, list): (u8, &[(Uuid, i64)]) = match &self.step {
             Step::Ask => (1, &[]),
-            Step::Sent(list) => (2, list),
-            Step::Reach(list) => (3, list),
+            Step::Sent(positions) => (2, &positions.streams),
+            Step::Reach(positions) => (3, &positions.streams),
             Step::Reached(_) => (4, &[]),
         };
         w.u8(VERSION);
@@ -75,6 +84,9 @@ impl Encode for FlushPayload {
         for (member, number) in list {
             member.encode(w);
             w.i64(*number);
+        }
+        if let Step::Sent(positions) | Step::Reach(positions) = &self.step {
+            w.i64(positions.view as i64);
         }
         if let Step::Reached(status) = &self.step
             && *status != Status::default()
@@ -102,8 +114,8 @@ impl Decode for FlushPayload {
         }
         let step = match kind {
             1 => Step::Ask,
-            2 => Step::Sent(list),
-            3 => Step::Reach(list),
+            2 => Step::Sent(Positions { view: r.i64("view")? as u64, streams: list }),
+            3 => Step::Reach(Positions { view: r.i64("view")? as u64, streams: list }),
             4 if r.remaining() == 0 => Step::Reached(Status::default()),
             4 => Step::Reached(Status {
                 failures: r.i64("failures")? as u64,
@@ -124,12 +136,14 @@ mod tests {
     fn the_bytes_are_those_of_the_document() {
         let ask = FlushPayload { number: 5, step: Step::Ask };
         assert_eq!(ask.to_bytes()[..], [1, 1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0]);
-        let reach = FlushPayload { number: 5, step: Step::Reach([(Uuid::new(1, 2), 3)].into()) };
+        let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
+        let reach = FlushPayload { number: 5, step: Step::Reach(positions) };
         let mut bytes = alloc::vec![1, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 1];
         // JGroups writes the least significant half first.
         bytes.extend(2u64.to_be_bytes());
         bytes.extend(1u64.to_be_bytes());
         bytes.extend(3u64.to_be_bytes());
+        bytes.extend(7u64.to_be_bytes());
         assert_eq!(reach.to_bytes()[..], bytes[..]);
         assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reach));
     }
