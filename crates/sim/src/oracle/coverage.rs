@@ -195,8 +195,19 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
             let mut during = views[first..].iter().take_while(|(i, _)| *i < call.ended);
             during.any(|(_, v)| !v.contains(other) || v.reunites(caller, failed))
         };
+        // An earlier send holds the report, and its caller crashed before it returned.
+        let held = |own: MessageId| {
+            let is_open = |k: &MessageId| !index.returned.contains_key(k);
+            (m.0..own.0).map(MessageId).filter(is_open).map(|k| h.message(k)).any(|k| {
+                k.sender == call.caller && matches!(k.sync, Some((SyncLevel::OnDeliver, _)))
+            })
+        };
+        let crashed =
+            h.end_of(call.caller).is_some_and(|end| matches!(h.facts[end].what, What::Died { .. }));
+        let lost = crashed && matches!(call.kind, Kind::Send(own, _) if held(own));
         let limit = (separated(call.caller, failed) || separated(*member, caller))
-            .then_some(Limit::SeparatedMembers);
+            .then_some(Limit::SeparatedMembers)
+            .or(lost.then_some(Limit::CrashedSender));
         if tally::violates("H6", reported, limit) {
             let why = format!("{} acknowledged although it failed #{}", h.name(*member), m.0);
             found.push(call.violation(h, "H6", &why));
