@@ -253,6 +253,25 @@ impl Found {
     }
 }
 
+/// Where a received message stands in the reliable stream that carried it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamPosition {
+    /// In a member's multicasts.
+    Multicast {
+        /// The member that assigned the sequence number.
+        of: Uuid,
+        /// The sequence number.
+        seqno: i64,
+    },
+    /// In a unicast connection.
+    Unicast {
+        /// The sender.
+        of: Uuid,
+        /// The connection.
+        conn_id: i16,
+    },
+}
+
 /// A question to other layers. The nearest layer that knows answers.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -347,6 +366,8 @@ pub enum Query {
         /// Of its multicasts, else of its unicasts to this member.
         multicast: bool,
     },
+    /// May messages that followed this one in its stream have been skipped? (reliable layers)
+    InterruptedAfter(StreamPosition),
     /// Is anything of this sender held until another view is installed? (GMS)
     HeldForView(Uuid),
     /// Do multicasts of all members wait for a view that is to be installed together? (reliable

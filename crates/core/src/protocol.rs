@@ -441,6 +441,13 @@ impl Cx<'_> {
         }
     }
 
+    /// States several facts. The iterator is consumed only if tracing is enabled.
+    pub fn trace_all(&mut self, facts: impl Iterator<Item = Trace>) {
+        if self.inner.tracing {
+            self.inner.traces.extend(facts.map(|fact| (self.now, fact)));
+        }
+    }
+
     /// Counts and traces that something of a peer was dropped. Never an error of ours.
     pub fn drop_from_peer(&mut self, why: DropReason, from: Option<Uuid>) {
         self.inner.dropped[why as usize] += 1;

@@ -2,6 +2,7 @@
 //! counters are all made from these.
 
 use crate::event::WindowKind;
+use crate::wire::ProtId;
 use crate::{Evidence, Pool, Primacy, Uuid, ViewId};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -29,6 +30,14 @@ pub enum Trace {
         to: Uuid,
         /// Its number.
         seqno: i64,
+    },
+    /// The message that NAKACK4 or UNICAST4 has just numbered is control traffic, which does not wait
+    /// for room in the window.
+    Control {
+        /// The destination; `None` for a multicast.
+        to: Option<Uuid>,
+        /// The payload length.
+        bytes: u64,
     },
     /// Missing numbers were asked for.
     XmitRequested {
@@ -113,6 +122,17 @@ pub enum Trace {
         coordinator: Uuid,
         /// Which attempt, from 1.
         attempt: u32,
+    },
+    /// A message that is not exempt from flow control passed it on the way down.
+    Admitted(Admitted),
+    /// Flow control counted a received message in its sender's account.
+    Counted {
+        /// The sender.
+        from: Uuid,
+        /// The pool of the account.
+        pool: Pool,
+        /// The payload length.
+        bytes: u64,
     },
     /// Credit was granted.
     Granted {
@@ -247,6 +267,21 @@ pub enum Trace {
         /// The member.
         member: Uuid,
     },
+}
+
+/// A message or fragment that flow control has admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Admitted {
+    /// The destination; `None` for a multicast.
+    pub to: Option<Uuid>,
+    /// Whether the sender receives a copy of the multicast.
+    pub loopback: bool,
+    /// The payload length.
+    pub bytes: u64,
+    /// The protocols whose headers it carries.
+    pub headers: Vec<ProtId>,
+    /// If it is a fragment, the id of the whole message.
+    pub fragment_of: Option<i64>,
 }
 
 /// Why something from the network was dropped; each is counted.

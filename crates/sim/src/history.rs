@@ -35,6 +35,9 @@ pub struct History {
     pub calls: Vec<MadeCall>,
     /// What happened.
     pub facts: Facts,
+    /// Every [`Trace::Admitted`] and [`Trace::Counted`]. They are kept apart from the facts because they
+    /// are numerous and only the credit oracle reads them.
+    pub metered: Vec<Fact>,
     /// The settings of PRIMARY; the defaults if the stack has none.
     pub primary: PrimaryConfig,
     by_identity: BTreeMap<Uuid, Life>,

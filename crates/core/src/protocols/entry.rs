@@ -27,7 +27,7 @@ use crate::wire::{Address, Flags, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, Group, GroupChange, Interests, Message,
     OpId, Pool, Primacy, Protocol, Query, Row, RowFlow, SendRefusal, SendToken, Spec, Time,
-    TimerKey, Uuid, Withdrawal,
+    TimerKey, Uuid, ViewId, Withdrawal,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -77,6 +77,8 @@ pub struct Entry {
     patience: [Option<Duration>; 2],
     /// To whom (`None`: all) something was sent of which nobody is told whether it has arrived.
     addressed: BTreeSet<Option<Uuid>>,
+    /// The view against which the destinations of waiting messages were last checked.
+    checked_view: Option<ViewId>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -126,6 +128,7 @@ impl Entry {
             window_full: false,
             patience: [None; 2],
             addressed: BTreeSet::new(),
+            checked_view: None,
         }
     }
 
@@ -318,6 +321,7 @@ impl Entry {
 
     /// Lets down what there is room for, line by line, each in order.
     fn retry(&mut self, cx: &mut Cx<'_>) {
+        self.refuse_to_departed(cx);
         // Nothing goes down before this layer returns, so what was let down is counted here.
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
@@ -404,6 +408,26 @@ impl Entry {
         // It may have held up another line.
         cx.arm(RETRY, cx.now);
         self.rearm(cx);
+    }
+
+    /// Refuses the waiting messages whose destinations have all left. This follows the installed view,
+    /// not the view event, which a state transfer may hold back.
+    fn refuse_to_departed(&mut self, cx: &mut Cx<'_>) {
+        let Some(view) = cx.group().view.as_ref().filter(|v| Some(v.id) != self.checked_view)
+        else {
+            return;
+        };
+        let view = view.clone();
+        self.checked_view = Some(view.id);
+        let gone = |(to, _): LineKey, w: &Waiting| {
+            let named = match &to {
+                To::One(member) => core::slice::from_ref(member),
+                To::All | To::Subset => subset(&w.msg),
+            };
+            let all_gone = named.iter().all(|m| !view.contains(*m));
+            named.first().filter(|_| all_gone).copied().map(SendRefusal::NotMember)
+        };
+        self.refuse_waiting(gone, cx);
     }
 
     /// Refuses what waits and `which` names.
@@ -568,15 +592,6 @@ impl Protocol for Entry {
                 self.serving.install(view);
                 self.allowance.install(view);
                 self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
-                let gone = |(to, _): LineKey, w: &Waiting| {
-                    let named = match &to {
-                        To::One(member) => core::slice::from_ref(member),
-                        To::All | To::Subset => subset(&w.msg),
-                    };
-                    let all_gone = named.iter().all(|m| !view.contains(*m));
-                    named.first().filter(|_| all_gone).copied().map(SendRefusal::NotMember)
-                };
-                self.refuse_waiting(gone, cx);
                 self.retry(cx);
             }
             (Dir::Up, Event::OwnWindow { full }) => {
@@ -613,6 +628,7 @@ impl Protocol for Entry {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        self.refuse_to_departed(cx);
         // No layer announces that the messages that a synchronous send waits for were numbered.
         let mut heads = self.waiting.values().filter_map(VecDeque::front);
         if heads.any(|w| covers_earlier(&w.msg)) {

@@ -45,7 +45,7 @@ use payloads::Payloads;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::plan::{ProtocolConfig, StackPlan};
 use rgroups_core::wire::{self, Flags, Hints};
-use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, View, ViewId, app};
+use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId, app};
 pub use state::{Provision, StateEnded};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -527,6 +527,9 @@ impl Cluster {
             return;
         }
         let fact = Fact { at: self.now, life, what };
+        if matches!(fact.what, What::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
+            return self.history.metered.push(fact);
+        }
         if !fact.what.is_sample() {
             self.transcript.add(&fact, &self.history);
         }
@@ -598,6 +601,7 @@ impl What {
                 | What::StateUnread { .. }
                 | What::ConnectedTo(_)
                 | What::Knows(_)
+                | What::Trace(Trace::Control { .. })
         )
     }
 }

@@ -78,6 +78,8 @@ limits! {
     PartialConnectivity = "partial-connectivity",
     /// A sender that has excluded a receiver no longer waits for it.
     ExcludedReceiver = "memory-of-an-excluded-receiver",
+    /// Control messages do not wait for room in a send window.
+    ControlTraffic = "control-traffic-in-a-full-window",
     /// The two ends of a new credit account disagree about traffic that was in flight.
     CreditDrift = "credit-drift",
     /// Faults cause retransmissions and requests that turn out to be unnecessary.

@@ -1,11 +1,12 @@
 //! F in stacks with windows (NAKACK4, UNICAST4): what waits for acknowledgements and what waits for
 //! the application both stay below the size of a window.
 
+use super::faults::Faults;
 use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
 use crate::connections::Life;
 use crate::history::{History, What};
-use rgroups_core::Uuid;
 use rgroups_core::event::{WindowGauge, WindowKind};
+use rgroups_core::{Time, Trace, Uuid};
 
 /// Messages of the membership, which never wait for room, in one window.
 const CONTROL_MESSAGES: u64 = 64;
@@ -20,9 +21,9 @@ pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
         What::StateUnread { window, .. } => Some(window),
         _ => None,
     });
-    for f in &h.facts {
+    for (i, f) in h.facts.iter().enumerate() {
         if let (Some(life), What::Windows(list)) = (f.life, &f.what) {
-            found.extend(list.iter().filter_map(|g| too_full(h, c, w, state_window, life, g)));
+            found.extend(list.iter().filter_map(|g| too_full(h, c, w, state_window, (i, life), g)));
         }
     }
     for (_, life, from, bytes, exempt) in exclusions::unread(h) {
@@ -38,7 +39,7 @@ fn too_full(
     c: &Conditions,
     w: &Windows,
     state_window: Option<u64>,
-    life: Life,
+    (sampled, life): (usize, Life),
     g: &WindowGauge,
 ) -> Option<Violation> {
     let sends = match g.kind {
@@ -50,11 +51,20 @@ fn too_full(
     let state = state_window.filter(|_| g.kind == WindowKind::UnicastSend).unwrap_or(0);
     let no_fc = h.no_fc_bytes(if sends { h.id(life) } else { g.peer });
     let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
-    let too_many = sends && g.messages > w.messages + CONTROL_MESSAGES;
     // Receivers of unicasts have a limit of their own, far above.
     let bounded = g.kind != WindowKind::UnicastReceive;
-    let fits = !too_many && (!bounded || g.bytes <= bytes);
-    tally::violates("F1", fits, None).then(|| {
+    let fits = |messages: u64, held: u64| {
+        (!sends || messages <= w.messages + CONTROL_MESSAGES) && (!bounded || held <= bytes)
+    };
+    let fits_without_control = || {
+        let (messages, bytes) = control_traffic(h, sampled, life, g);
+        // Only a state has many bytes, and it keeps its own bound while acknowledgements are prompt.
+        let bytes = if acknowledgements_may_lag(h, c, sampled) { bytes } else { 0 };
+        fits(g.messages.saturating_sub(messages), g.bytes.saturating_sub(bytes))
+    };
+    let holds = fits(g.messages, g.bytes);
+    let exempt = (!holds && sends && fits_without_control()).then_some(Limit::ControlTraffic);
+    tally::violates("F1", holds, exempt).then(|| {
         let (who, peer, kind) = (h.name(life), h.name_of(g.peer), g.kind);
         let text = format!(
             "{who} holds {} messages and {} bytes ({kind:?} of {peer}), limits {} and {bytes}",
@@ -62,6 +72,33 @@ fn too_full(
         );
         Violation::new("F1", text)
     })
+}
+
+/// The number and the bytes of the control messages in a send window that was sampled at this position.
+fn control_traffic(h: &History, sampled: usize, life: Life, g: &WindowGauge) -> (u64, u64) {
+    let dest = (g.kind == WindowKind::UnicastSend).then_some(g.peer);
+    let mut sum = (0, 0);
+    for f in h.facts[..sampled].iter().rev().filter(|f| f.life == Some(life)) {
+        let numbered = match f.what {
+            What::Trace(Trace::Control { to, bytes }) if to == dest => {
+                sum = (sum.0 + 1, sum.1 + bytes);
+                continue;
+            }
+            What::Trace(Trace::Multicast { seqno }) => (None, seqno),
+            What::Trace(Trace::Unicast { to, seqno }) => (Some(to), seqno),
+            _ => continue,
+        };
+        if numbered == (dest, g.low + 1) {
+            break;
+        }
+    }
+    sum
+}
+
+/// Whether packet loss, a fault or a slow reader may have delayed acknowledgements by this position.
+fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool {
+    let slow_reader = h.facts[..sampled].iter().any(|f| matches!(f.what, What::Consumes(Some(_))));
+    c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.facts[sampled].at)
 }
 
 /// F2: undelivered bytes of one sender: a window of multicasts and one of unicasts, as much again
@@ -118,6 +155,29 @@ mod tests {
         push(&mut h, A, window(WindowKind::UnicastSend, B, 1, 21_001));
         assert_eq!(check(&h, &conditions(), &W).len(), 2);
         assert_eq!(found(&h), ["F1"]);
+    }
+
+    #[test]
+    fn only_control_traffic_in_the_window_may_exceed_it() {
+        let after_a_fault = |fault: bool, messages, bytes| {
+            let mut h = together();
+            let to = id(B);
+            // The first control message has been acknowledged.
+            for seqno in [0, 1] {
+                push(&mut h, A, What::Trace(Trace::Unicast { to, seqno }));
+                push(&mut h, A, What::Trace(Trace::Control { to: Some(to), bytes: 500 }));
+            }
+            if fault {
+                push(&mut h, B, What::Frozen(true));
+            }
+            push(&mut h, A, window(WindowKind::UnicastSend, B, messages, bytes));
+            found(&h)
+        };
+        assert!(after_a_fault(false, 75, 21_000).is_empty());
+        assert!(after_a_fault(true, 75, 21_500).is_empty());
+        assert_eq!(after_a_fault(false, 75, 21_001), ["F1"]);
+        assert_eq!(after_a_fault(true, 75, 21_501), ["F1"]);
+        assert_eq!(after_a_fault(true, 76, 21_000), ["F1"]);
     }
 
     #[test]

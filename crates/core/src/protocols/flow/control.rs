@@ -8,10 +8,11 @@ use super::debtors::{Debtors, REMIND};
 use super::grants::multicasts_wait;
 use super::line::{Class, Line, Waiting};
 use super::shares::REVIEW;
-use super::whole::RefusedWhole;
+use super::whole::{RefusedWhole, fragment_of};
 use super::{FlowSettings, SlowMember};
 use crate::event::Rest;
 use crate::protocols::stable::who_holds_back;
+use crate::trace::Admitted;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Pool,
@@ -111,12 +112,18 @@ impl Protocol for FlowControl {
         }
         let dest = msg.dest.as_ref().and_then(crate::wire::Address::uuid);
         if msg.dest.is_some() && !dest.is_some_and(|d| self.accounts.contains_key(&d)) {
+            trace_admitted(msg, cx);
             return Flow::Pass;
         }
         if self.refused.takes_too(msg, cx) {
             return Flow::Stop;
         }
-        let length = msg.length() as u64;
+        let (length, limit) = (msg.length() as u64, self.settings.terms.max);
+        // Even if no account would be charged: a later fragment might have to wait, and could not.
+        if length > limit {
+            self.refused.refuse(msg, SendRefusal::TooLarge { size: length, limit }, cx);
+            return Flow::Stop;
+        }
         let class = if msg.has(Flags::OOB) { Class::Oob } else { Class::Regular };
         let loops = !msg.hints.contains(Hints::DONT_LOOPBACK);
         let line = self.lines.get(&dest);
@@ -125,27 +132,21 @@ impl Protocol for FlowControl {
                 line.note_overtaking(length);
             }
             self.spend(dest, loops, length, cx.local());
+            trace_admitted(msg, cx);
             return Flow::Pass;
         }
-        let refusal = if length > self.settings.terms.max {
-            Some(SendRefusal::TooLarge { size: length, limit: self.settings.terms.max })
-        } else if msg.hints.contains(Hints::DONT_BLOCK) {
+        if msg.hints.contains(Hints::DONT_BLOCK) {
             let mut by = self.limiters(dest, loops, length, cx.local());
             self.add_who_holds_back(dest, &mut by, cx);
-            Some(SendRefusal::WouldBlock { by })
-        } else {
-            None
-        };
-        if let Some(why) = refusal {
-            self.refused.refuse(msg, why, cx);
+            self.refused.refuse(msg, SendRefusal::WouldBlock { by }, cx);
             return Flow::Stop;
         }
         self.enqueue(dest, class, core::mem::take(msg), cx);
         Flow::Stop
     }
 
-    fn row_down(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
-        self.charge_row(row)
+    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
+        self.charge_row(row, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -327,6 +328,7 @@ impl FlowControl {
         while let Some(class) = line.next(|w| self.fits(dest, loops_back(w), w.length, cx)) {
             let Some(w) = line.take(class, cx.now, self.settings.max_block_time) else { break };
             self.spend(dest, loops_back(&w), w.length, local);
+            trace_admitted(&w.msg, cx);
             self.forget(&w);
             cx.send_down(w.msg);
             moved = true;
@@ -538,6 +540,18 @@ impl FlowControl {
         self.refuse_bound(cx);
         self.pump_all(cx);
     }
+}
+
+fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
+    cx.trace(|| {
+        Trace::Admitted(Admitted {
+            to: msg.dest.as_ref().and_then(crate::wire::Address::uuid),
+            loopback: !msg.hints.contains(Hints::DONT_LOOPBACK),
+            bytes: msg.length() as u64,
+            headers: msg.headers.iter().map(|(id, _)| id).collect(),
+            fragment_of: fragment_of(msg).map(|(id, _)| id),
+        })
+    });
 }
 
 /// Whether the waiting message is charged to this member where it is a destination. Only a multicast

@@ -44,6 +44,7 @@ impl FlowControl {
                 continue;
             }
             account.inc.arrived(cost);
+            cx.trace(|| Trace::Counted { from: src, pool, bytes: length });
             let bytes = u32::try_from(cost).unwrap_or(u32::MAX);
             m.receipt = Receipt { pool, epoch: account.epoch, bytes, ..m.receipt };
         }

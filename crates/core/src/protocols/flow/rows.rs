@@ -3,11 +3,13 @@
 use super::control::FlowControl;
 use super::credits::{Account, COST_FLOOR};
 use super::whole::RefusedWhole;
-use crate::{Cx, Row, RowFlow, row};
+use crate::trace::Admitted;
+use crate::wire::ProtId;
+use crate::{Cx, Row, RowFlow, Trace, row};
 
 impl FlowControl {
     /// A row is charged if there is credit for all of it, and nothing waits.
-    pub(super) fn charge_row(&mut self, row: &Row) -> RowFlow {
+    pub(super) fn charge_row(&mut self, row: &Row, cx: &mut Cx<'_>) -> RowFlow {
         if self.accounts.is_empty() {
             return RowFlow::Pass;
         }
@@ -25,6 +27,16 @@ impl FlowControl {
             let cost = cost(a);
             a.out.spend(cost);
         }
+        let header = (row.order == row::Order::Wrapped).then_some(ProtId::SEQUENCER);
+        cx.trace_all(row.payloads.iter().map(|payload| {
+            Trace::Admitted(Admitted {
+                to: None,
+                loopback: true,
+                bytes: payload.len() as u64,
+                headers: header.into_iter().collect(),
+                fragment_of: None,
+            })
+        }));
         RowFlow::Pass
     }
 
@@ -34,6 +46,9 @@ impl FlowControl {
         let floor = account.cost(0);
         account.inc.arrived(row.cost(floor));
         row.account = row::Account { pool: self.pool, epoch: account.epoch, floor, ..row.account };
+        let (from, pool) = (row.src, self.pool);
+        let lengths = row.payloads.iter().map(|payload| payload.len() as u64);
+        cx.trace_all(lengths.map(|bytes| Trace::Counted { from, pool, bytes }));
         self.counted(row.src, cx);
     }
 }

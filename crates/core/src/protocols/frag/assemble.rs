@@ -3,10 +3,12 @@
 //!
 //! A message whose first fragments were sent before this member joined or merged may never be
 //! completed. Its last fragment has the highest sequence number, so it is discarded once the
-//! reliable layer has delivered everything up to that fragment.
+//! reliable layer has delivered everything up to that fragment. A message whose remaining fragments
+//! will never arrive is discarded once the stream that carried it is interrupted (decision 060).
 
 use super::add;
-use crate::protocols::reliable::{sequence_number, take_number};
+use crate::event::StreamPosition;
+use crate::protocols::reliable::{connection_id, sequence_number, take_number};
 use crate::wire::header::FragHeader;
 use crate::wire::{self, Body, Decode, Flags, Reader};
 use crate::{Consumed, DropReason, Message, Pool, Uuid, tag};
@@ -57,6 +59,39 @@ pub(super) struct LastFragment {
     pub(super) seqno: i64,
 }
 
+/// How the latest fragment of a message arrived, and so how the remaining ones must arrive.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Route {
+    pub(super) position: StreamPosition,
+    /// The sequencer, if the fragment was totally ordered.
+    pub(super) sequencer: Option<Uuid>,
+}
+
+impl Route {
+    /// `None` if the message has no sequence number, or if a JGroups sender may continue it through
+    /// another sequencer or connection.
+    fn of(src: Uuid, m: &Message) -> Option<Self> {
+        let sequencer = m.ordered.as_ref().map(|o| o.by);
+        let position = match m.numbered(src) {
+            Some((of, seqno)) => StreamPosition::Multicast { of, seqno },
+            None => StreamPosition::Unicast { of: src, conn_id: connection_id(m)? },
+        };
+        let fixed = sequencer.is_none() && matches!(position, StreamPosition::Multicast { .. });
+        (fixed || tag::is_rgroups(src)).then_some(Self { position, sequencer })
+    }
+
+    /// Out-of-band fragments can arrive after later ones.
+    fn precedes(&self, other: &Self) -> bool {
+        use StreamPosition::Multicast;
+        match (self.position, other.position) {
+            (Multicast { of: a, seqno: m }, Multicast { of: b, seqno: n }) => {
+                a == b && m.wrapping_sub(n) < 0
+            }
+            _ => false,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Sender {
     open: BTreeMap<i64, Assembly>,
@@ -95,6 +130,7 @@ struct Assembly {
     bytes_ahead: u64,
     /// Its latest fragment may have been sent in a merged view that is not installed here yet.
     precedes_merge: bool,
+    route: Option<Route>,
 }
 
 impl Assembler {
@@ -140,6 +176,8 @@ impl Assembler {
             return Outcome::Refused(DropReason::Malformed);
         }
         assembly.precedes_merge = self.merge_imminent;
+        let route = Route::of(src, &m).filter(|r| assembly.route.is_none_or(|o| !r.precedes(&o)));
+        assembly.route = route.or(assembly.route);
         if assembly.has(f.frag) {
             add(settled, receipt);
             return Outcome::Refused(DropReason::Duplicate);
@@ -252,6 +290,22 @@ impl Assembler {
         settled
     }
 
+    /// Discards the unfinished messages whose route is `interrupted`. A sender that has not finished
+    /// such a message sends it again from its first fragment. Returns what is owed for them.
+    pub(super) fn discard_interrupted(
+        &mut self,
+        interrupted: impl Fn(Route) -> bool,
+    ) -> Vec<Consumed> {
+        let mut settled = Vec::new();
+        for sender in self.senders.values_mut().filter(|s| !s.open.is_empty()) {
+            let orphans = sender.open.iter().filter(|(_, a)| a.route.is_some_and(&interrupted));
+            for id in orphans.map(|(id, _)| *id).collect::<Vec<_>>() {
+                sender.discard(id, &mut settled);
+            }
+        }
+        settled
+    }
+
     /// Forgets everything.
     pub(super) fn clear(&mut self) -> Vec<Consumed> {
         self.retain(|_| false)
@@ -324,6 +378,7 @@ impl Sender {
                 ahead: BTreeMap::new(),
                 bytes_ahead: 0,
                 precedes_merge: false,
+                route: None,
             },
         );
         if pool != Pool::Exempt {

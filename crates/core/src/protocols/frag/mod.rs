@@ -24,7 +24,7 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assemble::{Assembler, LastFragment, Outcome};
+use assemble::{Assembler, LastFragment, Outcome, Route};
 
 crate::attributes! {
     /// Fragmentation (`FRAG2`).
@@ -202,7 +202,16 @@ impl Protocol for Frag2 {
             Some(Answer::Number(delivered)) => delivered.wrapping_sub(seqno) >= 0,
             _ => true,
         };
-        for c in self.assembler.sweep(arrived) {
+        let interrupted = |Route { position, sequencer }| {
+            sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
+                || matches!(
+                    cx.ask_below(&Query::InterruptedAfter(position)),
+                    Some(Answer::Held(true))
+                )
+        };
+        let mut settled = self.assembler.sweep(arrived);
+        settled.extend(self.assembler.discard_interrupted(interrupted));
+        for c in settled {
             cx.settle(c);
         }
     }

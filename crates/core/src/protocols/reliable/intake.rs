@@ -84,11 +84,12 @@ impl Intake {
     /// consumed. `pool`: `None` where flow control above sees to that.
     pub(super) fn pass_up(&mut self, batch: &mut Batch, pool: Option<Pool>) {
         for m in batch.messages_mut() {
-            if m.has(Flags::NO_RELIABILITY | Flags::NO_FC) || is_control(m) {
+            if m.has(Flags::NO_RELIABILITY) {
                 continue;
             }
             let length = m.wire.length();
-            match pool {
+            // Exempt messages need not be consumed, but their sender keeps them until it is told.
+            match pool.filter(|_| !m.has(Flags::NO_FC) && !is_control(m)) {
                 Some(pool) => {
                     let bytes = u32::try_from(length).unwrap_or(u32::MAX);
                     m.receipt = Receipt { pool, epoch: self.epoch, bytes, ..m.receipt };
@@ -182,7 +183,7 @@ impl Intake {
 
 /// Whether `m` is control traffic. Hints are not on the wire, so a receiver relies on `NO_FC`, and on
 /// the header for the protocols in which JGroups does not always set that flag.
-fn is_control(m: &Message) -> bool {
+pub(super) fn is_control(m: &Message) -> bool {
     m.hints.contains(Hints::CONTROL)
         || [ProtId::GMS, ProtId::MFC, ProtId::UFC].into_iter().any(|id| m.headers.get(id).is_some())
 }
@@ -250,6 +251,15 @@ mod tests {
         assert!(intake.is_due(10, &capacity));
         intake.pass_up(&mut batch(2), None);
         assert!(intake.is_due(2, &capacity));
+    }
+
+    #[test]
+    fn exempt_bytes_make_an_acknowledgement_due() {
+        let mut intake = Intake::new(1, 0);
+        let mut b = batch(2);
+        b.messages_mut().iter_mut().for_each(|m| m.flags |= Flags::NO_FC);
+        intake.pass_up(&mut b, POOL);
+        assert!(intake.is_due(intake.ackable(2, None), &Capacity::new(40, 80, 0, true)));
     }
 
     #[test]

@@ -36,6 +36,14 @@ pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
     multicast_number(m).or_else(|| syncs::unicast_number(m))
 }
 
+/// The id of the connection that carried a unicast.
+pub(crate) fn connection_id(m: &wire::Message) -> Option<i16> {
+    [ProtId::UNICAST3, ProtId::UNICAST4].into_iter().find_map(|id| match m.headers.get(id)? {
+        wire::Header::Unicast(wire::header::UnicastHeader::Data { conn_id, .. }) => Some(*conn_id),
+        _ => None,
+    })
+}
+
 /// The message `whole`, put together from fragments, takes the number of the last one.
 pub(crate) fn take_number(whole: &mut wire::Message, from: &wire::Message) {
     for id in NUMBERING.into_iter().chain([ProtId::UNICAST3, ProtId::UNICAST4]) {

@@ -49,6 +49,10 @@ impl Unfinished {
         head.fragments.insert(frag, m.clone());
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
     /// Forgets ordered messages that this member will not finish in `view`. Their authors forward
     /// them again from the first fragment.
     pub(super) fn enter(&mut self, view: &View, local: Uuid) {

@@ -2,7 +2,8 @@
 //! for a member that is gone waits no longer.
 
 use super::super::{Violation, tally};
-use super::ledger::{Ledger, begins};
+use super::ledger::begins;
+use super::meter::{Meter, cost_between};
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::event::CreditAccount;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 /// Within this time a wait must have ended.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
-pub(super) fn check(h: &History, ledger: &Ledger<'_>) -> Vec<Violation> {
+pub(super) fn check(h: &History, meter: &Meter<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for life in h.all_lives() {
         let views = h.views_of(life);
@@ -27,7 +28,7 @@ pub(super) fn check(h: &History, ledger: &Ledger<'_>) -> Vec<Violation> {
                 .copied()
                 .filter(|m| begins(before.map(|b| &**b), v, h.id(life), *m))
                 .collect();
-            found.extend(new_accounts(h, ledger, life, *at..until, &new));
+            found.extend(new_accounts(h, meter, life, *at..until, &new));
             for gone in before.into_iter().flat_map(|b| b.without(v)) {
                 found.extend(waits(h, life, *at, gone));
             }
@@ -41,7 +42,7 @@ pub(super) fn check(h: &History, ledger: &Ledger<'_>) -> Vec<Violation> {
 /// sent and received since.
 fn new_accounts(
     h: &History,
-    ledger: &Ledger<'_>,
+    meter: &Meter<'_>,
     life: Life,
     view: Range<usize>,
     new: &[Uuid],
@@ -56,7 +57,7 @@ fn new_accounts(
         });
         let Some((sampled, list)) = first else { continue };
         for a in list.iter().filter(|a| new.contains(&a.peer)) {
-            found.extend(new_account(h, ledger, life, pool, a, view.start..sampled));
+            found.extend(new_account(h, meter, life, pool, a, view.start..sampled));
         }
     }
     found
@@ -64,30 +65,21 @@ fn new_accounts(
 
 fn new_account(
     h: &History,
-    ledger: &Ledger<'_>,
+    meter: &Meter<'_>,
     life: Life,
     pool: Pool,
     a: &CreditAccount,
     since: Range<usize>,
 ) -> Option<Violation> {
     let (begun, sampled) = (h.facts[since.start].at, h.facts[since.end].at);
-    let mine = || ledger.messages(pool, life, a.peer).filter(|s| s.at <= sampled);
-    let used = mine().filter(|s| s.charged_after(begun));
-    let used = used.map(|s| ledger.cost(s.message)).sum::<u64>()
-        + ledger.one_in_pieces(mine().filter(|s| !s.charged_after(begun)));
-    let peer = h.life_of(a.peer)?;
-    let theirs = ledger.messages(pool, peer, h.id(life)).filter(|s| s.at <= sampled);
-    let late = theirs.filter(|s| ledger.delivered(s.message, life).is_none_or(|at| at >= begun));
-    let received: u64 = late.map(|s| ledger.cost(s.message)).sum();
-    if [life, peer].iter().any(|l| ledger.is_incomplete(pool, *l, sampled)) {
-        return None;
-    }
+    let used = cost_between(meter.sent(pool, life, a.peer), begun, sampled);
+    let received = cost_between(meter.counted(pool, a.peer, life), begun, sampled);
     tally::checked("E5", 1);
     let counted = a.unconsumed + a.ungranted;
     let text = if a.balance + used < a.max {
         format!("balance {} of {}, but only {used} were sent since", a.balance, a.max)
     } else if counted > received {
-        format!("{counted} counted, but only {received} can have arrived since")
+        format!("{counted} counted, but only {received} arrived since")
     } else {
         return None;
     };

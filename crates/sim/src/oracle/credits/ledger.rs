@@ -2,13 +2,11 @@
 //! node has no order here: it counts as before and as after.
 
 use super::super::Conditions;
+use super::meter::COST_FLOOR;
 use crate::connections::Life;
 use crate::history::{History, MessageId, What};
 use rgroups_core::{Pool, SendResult, Time, Uuid, View};
 use std::collections::BTreeMap;
-
-/// What a message costs at least between members of this toolkit.
-const COST_FLOOR: u64 = 128;
 
 /// A message of an application.
 #[derive(Clone, Copy, Debug)]
@@ -33,24 +31,14 @@ pub(super) struct Ledger<'a> {
     h: &'a History,
     frag_size: u64,
     sent: BTreeMap<Life, Vec<Sent>>,
-    delivered: BTreeMap<(MessageId, Life), Time>,
-    /// Since when a member may have been charged for traffic that is not in the ledger.
-    unlisted: BTreeMap<(Pool, Life), Time>,
 }
 
 impl<'a> Ledger<'a> {
     pub(super) fn new(h: &'a History, c: &Conditions) -> Self {
         let mut over: BTreeMap<MessageId, (Time, bool)> = BTreeMap::new();
-        let mut delivered = BTreeMap::new();
         for f in &h.facts {
-            match (&f.what, f.life) {
-                (What::Resolved(m, how), _) => {
-                    over.insert(*m, (f.at, matches!(how, SendResult::Refused(_))));
-                }
-                (What::Delivered { message, .. }, Some(life)) => {
-                    delivered.entry((*message, life)).or_insert(f.at);
-                }
-                _ => {}
+            if let What::Resolved(m, how) = &f.what {
+                over.insert(*m, (f.at, matches!(how, SendResult::Refused(_))));
             }
         }
         let mut sent: BTreeMap<Life, Vec<Sent>> = BTreeMap::new();
@@ -63,13 +51,7 @@ impl<'a> Ledger<'a> {
             let over = end.map(|(at, _)| *at);
             sent.entry(life).or_default().push(Sent { message: *m, at: f.at, over });
         }
-        Self { h, frag_size: c.frag_size, sent, delivered, unlisted: unlisted(h, c) }
-    }
-
-    /// Whether `sender` may have used this pool for RPCs, states or total order up to this time. The
-    /// history does not record the size of that traffic.
-    pub(super) fn is_incomplete(&self, pool: Pool, sender: Life, until: Time) -> bool {
-        self.unlisted.get(&(pool, sender)).is_some_and(|since| *since <= until)
+        Self { h, frag_size: c.frag_size, sent }
     }
 
     /// What `sender` sent in this pool with `receiver` among the destinations.
@@ -88,17 +70,6 @@ impl<'a> Ledger<'a> {
                 Pool::Exempt | Pool::Ordered => false,
             }
         })
-    }
-
-    /// When it was delivered at `life`.
-    pub(super) fn delivered(&self, m: MessageId, life: Life) -> Option<Time> {
-        self.delivered.get(&(m, life)).copied()
-    }
-
-    /// Whether `life` took a state that includes the message. The message itself may have arrived too.
-    pub(super) fn is_in_state(&self, m: MessageId, life: Life) -> bool {
-        let mut facts = self.h.facts_of(life);
-        facts.any(|(_, f)| matches!(&f.what, What::StateTaken(state) if state.contains(&m)))
     }
 
     /// What a message costs: its fragments cost the floor at least.
@@ -126,45 +97,6 @@ impl<'a> Ledger<'a> {
         }
         most.iter().sum()
     }
-}
-
-fn unlisted(h: &History, c: &Conditions) -> BTreeMap<(Pool, Life), Time> {
-    const BOTH: &[Pool] = &[Pool::Unicast, Pool::Multicast];
-    let mut since = BTreeMap::new();
-    let mut shared = None;
-    for f in &h.facts {
-        let Some(life) = f.life else { continue };
-        let pools = match &f.what {
-            What::Calls(_) => BOTH,
-            // A map begins with a state, and then compares its replica in total order.
-            What::FetchesState(..) if c.ordered => {
-                shared.get_or_insert(f.at);
-                &[]
-            }
-            What::CarriedOut(..) | What::StateRequested(_) | What::FetchesState(..) => {
-                &[Pool::Unicast]
-            }
-            // Any member may become the sequencer, and every replica of a map answers.
-            What::Sent(m) if c.ordered && h.message(*m).to.is_none() => {
-                shared.get_or_insert(f.at);
-                &[]
-            }
-            What::Map(_) => {
-                shared.get_or_insert(f.at);
-                &[]
-            }
-            _ => &[],
-        };
-        for pool in pools {
-            since.entry((*pool, life)).or_insert(f.at);
-        }
-    }
-    if let Some(at) = shared {
-        for key in h.all_lives().flat_map(|l| BOTH.iter().map(move |pool| (*pool, l))) {
-            since.entry(key).and_modify(|first| *first = at.min(*first)).or_insert(at);
-        }
-    }
-    since
 }
 
 /// Whether the account with `peer` begins with the view `now`, when `before` was the one before:

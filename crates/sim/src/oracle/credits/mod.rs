@@ -3,6 +3,7 @@
 mod epochs;
 mod grants;
 mod ledger;
+mod meter;
 mod rest;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use crate::connections::Life;
 use crate::history::{Fact, History, Phase, What};
 use grants::Grants;
 use ledger::Ledger;
+use meter::Meter;
 use rest::Pair;
 use rgroups_core::event::CreditAccount;
 use rgroups_core::{Pool, Time, Uuid, View};
@@ -29,13 +31,14 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         }
     }
     found.extend(receiver_memory(h, c));
-    let ledger = Ledger::new(h, c);
+    let meter = Meter::new(h);
+    found.extend(meter.protocol_traffic());
     let (grants, unpaired) = grants::pair_up(h);
     found.extend(unpaired);
     found.extend(grants::of_strangers(h));
-    found.extend(epochs::check(h, &ledger));
+    found.extend(epochs::check(h, &meter));
     if let Some(rest) = h.phase(Phase::AtRest) {
-        found.extend(at_rest(h, &ledger, &grants, rest));
+        found.extend(at_rest(h, &Ledger::new(h, c), &meter, &grants, rest));
     }
     found
 }
@@ -84,7 +87,13 @@ fn receiver_memory(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// E2, E3, E4 and E6, with the first sample of everybody after the start of rest.
-fn at_rest(h: &History, ledger: &Ledger<'_>, grants: &Grants, rest: usize) -> Vec<Violation> {
+fn at_rest(
+    h: &History,
+    ledger: &Ledger<'_>,
+    meter: &Meter<'_>,
+    grants: &Grants,
+    rest: usize,
+) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut accounts: BTreeMap<(Pool, Life, Life), CreditAccount> = BTreeMap::new();
     let mut sampled: BTreeSet<(Pool, Life)> = BTreeSet::new();
@@ -105,7 +114,7 @@ fn at_rest(h: &History, ledger: &Ledger<'_>, grants: &Grants, rest: usize) -> Ve
         let (pool, sender, receiver) = (*pool, *sender, *receiver);
         let Some(theirs) = accounts.get(&(pool, receiver, sender)) else { continue };
         let pair = Pair { pool, sender, receiver, mine, theirs };
-        found.extend(rest::check(h, ledger, grants, &pair, rest));
+        found.extend(rest::check(h, ledger, meter, grants, &pair, rest));
     }
     found
 }

@@ -7,18 +7,13 @@
 //! view they belong, so no receiver can tell.
 //!
 //! More than the maximum (E2):
-//! - *Messages that were sent before the account began at the sender and delivered after it began at
-//!   the receiver*: of a burst around a join, or between a merge's digests and its view. They were
-//!   not charged to this account and are counted in it. Each at most its cost.
-//! - *One message in pieces*: the digest that a receiver begins with may cut through a message, whose
-//!   other fragments are counted and never make a message. At most one regular and one out-of-band
-//!   message of each sender are in pieces at any moment.
+//! - *Messages that were sent before the account had begun at both ends and counted after it began at
+//!   the receiver*: of a burst around a join, or between a merge's digests and its view.
 //! - *Grants of the old account that arrive in the new one*, while some of the new one is used.
 //!
 //! Less than the maximum (E4):
-//! - *Messages that were charged after the account began at the sender and delivered before it began
-//!   at the receiver, or not at all*, because they were sent to a member that had left the sender's
-//!   view or came from another epoch.
+//! - *Messages that were charged after the account began at the sender and before it began at the
+//!   receiver*, which may have skipped them or counted them in its old account.
 //! - *Grants that were lost, or arrived before the account began at the sender.*
 //!
 //! Too much is gone as soon as the sender has the maximum; too little is healed by the first credit
@@ -26,11 +21,13 @@
 
 use super::super::{Limit, Violation, tally};
 use super::grants::{Grant, Grants};
-use super::ledger::{Ledger, Sent, beginning};
+use super::ledger::{Ledger, beginning};
+use super::meter::{Meter, cost_between};
 use crate::connections::Life;
 use crate::history::History;
 use rgroups_core::event::CreditAccount;
 use rgroups_core::{Pool, Time};
+use std::collections::BTreeMap;
 
 /// Both ends of an account.
 pub(super) struct Pair<'a> {
@@ -51,6 +48,7 @@ struct Begun {
 pub(super) fn check(
     h: &History,
     ledger: &Ledger<'_>,
+    meter: &Meter<'_>,
     grants: &Grants,
     p: &Pair<'_>,
     rest: usize,
@@ -70,25 +68,25 @@ pub(super) fn check(
         mine.balance, theirs.unconsumed, theirs.ungranted
     );
     let mut found = Vec::new();
-    let more = uncharged(h, ledger, p, &begun) + late_grants(grants, &begun);
-    // Traffic in flight at the beginning excuses a difference only as far as its size is known.
-    let unknown = ledger.is_incomplete(pool, p.sender, begun.sender.max(begun.receiver));
+    let more = in_flight(h, meter, p, &begun) + late_grants(grants, &begun);
     let violates = |invariant, exact: bool, explained: bool| {
-        let drift = unknown || explained && !exact;
+        let drift = explained && !exact;
         tally::violates(invariant, exact, drift.then_some(Limit::CreditDrift))
     };
     if violates("E2", sum <= mine.max, sum <= mine.max + more) {
         let text = format!("{parts} is above {}, and only {more} can be explained", mine.max);
         found.push(Violation::new("E2", text));
     }
-    let less = uncounted(h, ledger, p, &begun) + lost_grants(grants, &begun);
+    let early = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, begun.receiver);
+    let less = early + lost_grants(grants, &begun);
     if violates("E4", sum >= mine.max, sum + less >= mine.max) {
         let text = format!("{parts} is below {}, and only {less} can be explained", mine.max);
         found.push(Violation::new("E4", text));
     }
-    let charged = charged(h, ledger, p, &begun);
-    let listed = !ledger.is_incomplete(pool, p.sender, h.facts[rest].at);
-    if listed && tally::violates("E6", mine.charged <= charged, None) {
+    let wrapped = meter.wrapped(pool, p.sender, receiver);
+    let charged =
+        charged(h, ledger, p, &begun) + cost_between(wrapped, begun.sender, Time(u64::MAX));
+    if tally::violates("E6", mine.charged <= charged, None) {
         let text = format!(
             "{s} to {r} ({pool:?}): {} were charged, but applications sent only {charged}",
             mine.charged
@@ -98,35 +96,35 @@ pub(super) fn check(
     found
 }
 
-/// What the receiver may have counted although the sender's account was not charged for it.
-fn uncharged(h: &History, ledger: &Ledger<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
-    let before = || {
-        let all = ledger.messages(p.pool, p.sender, h.id(p.receiver));
-        all.filter(|s| s.at <= begun.sender)
-    };
-    let delivered = |s: &Sent| ledger.delivered(s.message, p.receiver);
-    let late = before().filter(|s| match delivered(s) {
-        Some(at) => at >= begun.receiver,
-        None => ledger.is_in_state(s.message, p.receiver),
-    });
-    late.map(|s| ledger.cost(s.message)).sum::<u64>()
-        + ledger.one_in_pieces(before().filter(|s| delivered(s).is_none()))
+/// What the receiver counted in the new account of the messages that were sent before both ends had it.
+///
+/// Messages of equal cost are not told apart. Those that were sent later explain a count first, and
+/// the rest counts only as far as earlier messages of that cost had not arrived yet.
+fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
+    #[derive(Default)]
+    struct Messages {
+        outstanding: i64,
+        surplus: i64,
+    }
+    let mut by_cost: BTreeMap<u64, Messages> = BTreeMap::new();
+    for sent in meter.sent(p.pool, p.sender, h.id(p.receiver)) {
+        let n = by_cost.entry(sent.cost).or_default();
+        match sent.at <= begun.sender.max(begun.receiver) {
+            true => n.outstanding += 1,
+            false => n.surplus -= 1,
+        }
+    }
+    for counted in meter.counted(p.pool, h.id(p.sender), p.receiver) {
+        let n = by_cost.entry(counted.cost).or_default();
+        match counted.at < begun.receiver {
+            true => n.outstanding -= 1,
+            false => n.surplus += 1,
+        }
+    }
+    by_cost.iter().map(|(cost, n)| cost * n.surplus.min(n.outstanding).max(0) as u64).sum()
 }
 
-/// What the sender's account may have been charged for although the receiver did not count it.
-fn uncounted(h: &History, ledger: &Ledger<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
-    let missing = || {
-        let all = ledger.messages(p.pool, p.sender, h.id(p.receiver));
-        all.filter(|s| {
-            ledger.delivered(s.message, p.receiver).is_none_or(|at| at <= begun.receiver)
-        })
-    };
-    let charged = missing().filter(|s| s.charged_after(begun.sender));
-    charged.map(|s| ledger.cost(s.message)).sum::<u64>()
-        + ledger.one_in_pieces(missing().filter(|s| !s.charged_after(begun.sender)))
-}
-
-/// The most that the sender's account can have been charged.
+/// The most that the application's own sends can have cost in the sender's account.
 fn charged(h: &History, ledger: &Ledger<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
     let all = || ledger.messages(p.pool, p.sender, h.id(p.receiver));
     let charged = all().filter(|s| s.charged_after(begun.sender));

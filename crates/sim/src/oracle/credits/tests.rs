@@ -3,7 +3,9 @@
 use super::super::made::*;
 use super::*;
 use crate::history::MessageId;
-use rgroups_core::Trace;
+use rgroups_core::trace::Admitted;
+use rgroups_core::wire::ProtId;
+use rgroups_core::{OpId, Trace};
 
 const MULTICAST: Pool = Pool::Multicast;
 
@@ -48,7 +50,35 @@ fn credit(h: &mut History, at: Life, from: Life, bytes: u64) {
 fn cast(h: &mut History, from: Life, size: usize) -> MessageId {
     let m = send(h, from, None);
     h.messages[m.0 as usize].size = size;
+    admit(h, from, size as u64, &[]);
     m
+}
+
+fn meter(h: &mut History, at: Life, fact: Trace) {
+    let time = h.facts.last().expect("a started run").at;
+    h.metered.push(Fact { at: time, life: Some(at), what: What::Trace(fact) });
+}
+
+/// Flow control admits a multicast with these headers.
+fn admit(h: &mut History, from: Life, bytes: u64, headers: &[ProtId]) {
+    let headers = headers.to_vec();
+    let m = Admitted { to: None, loopback: true, bytes, headers, fragment_of: None };
+    meter(h, from, Trace::Admitted(m));
+}
+
+fn count(h: &mut History, at: Life, from: Life, bytes: u64) {
+    meter(h, at, Trace::Counted { from: id(from), pool: MULTICAST, bytes });
+}
+
+/// A makes an RPC, and then the accounts between A and B begin anew.
+fn merged_after_a_call() -> History {
+    let mut h = together();
+    push(&mut h, A, What::Calls(OpId(1)));
+    admit(&mut h, A, 300, &[ProtId::REQUEST_CORRELATOR]);
+    count(&mut h, B, A, 300);
+    merge(&mut h, A, 5);
+    merge(&mut h, B, 5);
+    h
 }
 
 /// All accounts are whole, and have been seen to begin so; now everything comes to rest.
@@ -103,6 +133,7 @@ fn what_was_sent_before_an_account_began_and_came_after_may_exist_twice_and_no_m
     merge(&mut h, A, 5);
     merge(&mut h, B, 5);
     deliver(&mut h, B, crossing);
+    count(&mut h, B, A, 300);
     come_to_rest(&mut h);
     whole(&mut h, A);
     let end = h.facts.len();
@@ -188,6 +219,61 @@ fn a_message_of_a_protocol_that_costs_credit_breaks_e6() {
     sample(&mut h, A, B, |a| (a.balance, a.charged) = (500, 500));
     sample(&mut h, B, A, |a| a.ungranted = 500);
     assert_eq!(found(&h), ["E6"]);
+}
+
+#[test]
+fn a_protocol_header_on_an_admitted_message_breaks_e6() {
+    let mut h = together();
+    admit(&mut h, A, 0, &[ProtId::GMS]);
+    assert_eq!(found(&h), ["E6"]);
+}
+
+#[test]
+fn an_account_that_carried_an_rpc_is_checked_like_any_other() {
+    let mut h = merged_after_a_call();
+    sample(&mut h, A, B, |a| a.balance = 700);
+    assert_eq!(found(&h), ["E5"]);
+
+    let cases: [(u64, u64, &[&str]); 4] =
+        [(200, 200, &[]), (200, 201, &["E2"]), (200, 199, &["E4"]), (201, 201, &["E6"])];
+    for (charged, ungranted, expected) in cases {
+        let mut h = merged_after_a_call();
+        come_to_rest(&mut h);
+        admit(&mut h, A, 200, &[ProtId::REQUEST_CORRELATOR]);
+        count(&mut h, B, A, 200);
+        sample(&mut h, A, B, |a| (a.balance, a.charged) = (1_000 - charged, charged));
+        sample(&mut h, B, A, |a| a.ungranted = ungranted);
+        assert_eq!(found(&h), expected);
+    }
+}
+
+#[test]
+fn a_message_that_is_counted_twice_is_no_drift() {
+    let mut h = merged_after_a_call();
+    count(&mut h, B, A, 300);
+    come_to_rest(&mut h);
+    whole(&mut h, A);
+    sample(&mut h, B, A, |a| a.ungranted = 300);
+    assert_eq!(found(&h), ["E2"]);
+}
+
+#[test]
+fn only_a_message_sent_before_both_ends_had_the_account_may_stay_uncounted() {
+    for early in [true, false] {
+        let mut h = together();
+        merge(&mut h, A, 5);
+        if early {
+            cast(&mut h, A, 300);
+        }
+        merge(&mut h, B, 5);
+        if !early {
+            cast(&mut h, A, 300);
+        }
+        come_to_rest(&mut h);
+        sample(&mut h, A, B, |a| (a.balance, a.charged) = (700, 300));
+        whole(&mut h, B);
+        assert_eq!(found(&h), if early { vec![] } else { vec!["E4"] });
+    }
 }
 
 #[test]

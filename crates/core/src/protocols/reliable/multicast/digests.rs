@@ -73,7 +73,8 @@ impl ReliableMulticast {
         window.note_highest(pair.received.max(heard), cx.now);
         self.schedule.watch(&window.gaps, cx);
         let arrivals = Arrivals::default();
-        let sender = Sender { window, intake, arrivals, unanswered: 0, evicting: false };
+        let start = pair.delivered;
+        let sender = Sender { window, start, intake, arrivals, unanswered: 0, evicting: false };
         self.senders.insert(m, sender);
     }
 

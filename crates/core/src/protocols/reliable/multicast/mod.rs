@@ -29,6 +29,7 @@ use super::retransmit::{self, EARLY, Schedule, Served, TICK};
 use super::syncs::{Arrivals, OwnSyncs};
 use super::unfinished::Unfinished;
 use super::window::Window;
+use crate::event::StreamPosition;
 use crate::event::WindowKind;
 use crate::wire::{Flags, Header, Hints, ProtId, header::NakAckHeader};
 use crate::{
@@ -83,6 +84,8 @@ enum Phase {
 #[derive(Clone, Debug)]
 struct Sender {
     window: Window,
+    /// The window began after this sequence number. Earlier messages may have been skipped.
+    start: i64,
     /// What is acknowledged of it, in the dialect that does that.
     intake: Intake,
     /// Synchronous messages of it of which not every fragment is here.
@@ -160,6 +163,9 @@ impl ReliableMulticast {
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Multicast { seqno });
+        if self.acks.is_some() && super::intake::is_control(msg) {
+            cx.trace(|| Trace::Control { to: None, bytes: msg.length() as u64 });
+        }
         self.own.sent(Some(msg), &self.settings, cx);
     }
 
@@ -308,6 +314,9 @@ impl Protocol for ReliableMulticast {
             Query::DigestOf(member) => Some(Answer::Digest(self.digest_of(*member, group))),
             Query::DeliveredUpTo { of, multicast: true } => {
                 self.pair(*of, group).map(|pair| Answer::Number(pair.delivered))
+            }
+            Query::InterruptedAfter(StreamPosition::Multicast { of, seqno }) => {
+                Some(Answer::Held(self.senders.get(of)?.start.wrapping_sub(*seqno) >= 0))
             }
             Query::DeliveredAhead => {
                 let mut all = self.senders.iter().chain(self.repair.excluded());

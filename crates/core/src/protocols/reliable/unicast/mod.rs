@@ -24,6 +24,7 @@ use super::backlog::REPORT;
 use super::parking::Parking;
 use super::retransmit::{self, EARLY, Schedule, Served, TICK};
 use crate::batch::Marks;
+use crate::event::StreamPosition;
 use crate::event::WindowKind;
 use crate::wire::{self, Body, Flags, Header, ProtId, header::UnicastHeader};
 use crate::{
@@ -190,7 +191,7 @@ impl ReliableUnicast {
         // LEAVE_REQ that is lost is asked for again.
         let mut given_up = 0;
         self.sends.retain(|m, conn| {
-            let over = left(m) && conn.has_unacknowledged();
+            let over = left(m) && conn.is_busy();
             given_up += if over { conn.window.messages() } else { 0 };
             !over
         });
@@ -324,6 +325,9 @@ impl Protocol for ReliableUnicast {
             }
             Query::DeliveredUpTo { of, multicast: false } => {
                 self.receives.get(of).map(|c| Answer::Number(c.window.delivered()))
+            }
+            Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }) => {
+                Some(Answer::Held(self.receives.get(of)?.conn_id != *conn_id))
             }
             Query::Unsent => self.unsent().map(Answer::Rest),
             Query::Queued(filter) => filter.answer(self.bounds.as_ref()?.queued(filter.dest?)),

@@ -23,7 +23,7 @@ pub(super) struct ReceiveConnection {
     pub(super) intake: Intake,
     /// When the sender was last allowed more.
     pub(super) moved_at: Time,
-    conn_id: i16,
+    pub(super) conn_id: i16,
     /// Synchronous messages of it of which not every fragment is here.
     arrivals: Arrivals,
     /// One of them came in this batch.

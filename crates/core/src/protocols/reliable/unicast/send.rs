@@ -2,6 +2,7 @@
 //! the last one sent again when its acknowledgement is overdue, so that the receiver sees what it
 //! misses (JGroups waits until nothing moved for a round, and one more if something did).
 
+use super::super::intake::is_control;
 use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
 use super::super::unfinished::Unfinished;
@@ -59,6 +60,12 @@ impl SendConnection {
 
     pub(super) fn has_unacknowledged(&self) -> bool {
         self.window.low() != self.window.received()
+    }
+
+    /// Whether a message is unacknowledged or only partly sent. A fragmented message never continues on
+    /// another connection, so a new connection tells the receiver that it was abandoned.
+    pub(super) fn is_busy(&self) -> bool {
+        self.has_unacknowledged() || !self.unfinished.is_empty()
     }
 
     /// How many messages a leave still waits for.
@@ -147,6 +154,9 @@ impl ReliableUnicast {
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Unicast { to: peer, seqno });
+        if self.bounds.is_some() && is_control(msg) {
+            cx.trace(|| Trace::Control { to: Some(peer), bytes: msg.length() as u64 });
+        }
         self.schedule.tick_later(cx);
         self.reap_later(cx);
     }
@@ -312,7 +322,7 @@ impl ReliableUnicast {
         let over: Vec<(Uuid, i16)> = self
             .sends
             .iter()
-            .filter(|(_, c)| !c.has_unacknowledged())
+            .filter(|(_, c)| !c.is_busy())
             .filter(|(_, c)| self.is_over(c.standing, c.used_at, idle, cx.now))
             .map(|(m, c)| (*m, c.conn_id))
             .collect();
