@@ -302,6 +302,8 @@ pub enum Query {
     Suspects,
     /// Has this member asked to leave? (GMS)
     Leaves(Uuid),
+    /// Does a view that is accepted but not yet installed remove this member? (GMS; `Answer::Held`)
+    Removed(Uuid),
     /// Who holds back the purging of multicasts? (STABLE; only the coordinator knows)
     Stability,
     /// How large a message may be before it is cut, that is: what must fit for the first part of

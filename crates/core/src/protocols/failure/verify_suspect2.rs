@@ -20,8 +20,8 @@ use crate::protocol::{Interests, Protocol, Service, Spec};
 use crate::wire::header::{VerifyHeader, VerifyKind};
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
-    Batch, Cx, Dir, DropReason, Event, Evidence, Flow, Suspicion, Time, TimerKey, Trace, Uuid,
-    attributes,
+    Answer, Batch, Cx, Dir, DropReason, Event, Evidence, Flow, Query, Suspicion, Time, TimerKey,
+    Trace, Uuid, attributes,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -164,6 +164,9 @@ impl VerifySuspect2 {
     }
 
     fn check(&mut self, cx: &mut Cx<'_>) {
+        // A member whose leave is confirmed stops answering while the view without it is still pending.
+        self.suspects
+            .retain(|m, _| !matches!(cx.ask_above(&Query::Removed(*m)), Some(Answer::Held(true))));
         let now = cx.awake();
         let over = |(m, s): (&Uuid, &Suspect)| {
             (s.deadline <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })

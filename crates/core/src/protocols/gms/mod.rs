@@ -351,9 +351,9 @@ impl Gms {
     fn suspect(&mut self, list: &[Suspicion], cx: &mut Cx<'_>) {
         let local = cx.local();
         for s in list.iter().filter(|s| s.member != local) {
-            // Who came with a view that was skipped here is only in the one that waits.
-            let awaited = self.latest().is_some_and(|v| v.contains(s.member));
-            if (self.is_member(s.member) || awaited) && self.requests.suspect(s.member, cx.now) {
+            // The pending view decides: it may add members, and those it removes may have left cleanly.
+            let stays = self.latest().is_some_and(|v| v.contains(s.member));
+            if stays && self.requests.suspect(s.member, cx.now) {
                 cx.tell(AppEvent::Suspected(*s));
                 self.stop_waiting_for(s.member, cx);
                 self.replace_what_waits_for(s.member, cx);
@@ -523,6 +523,7 @@ impl Protocol for Gms {
                 *now < self.merge_expected_until || self.waiting_merge().is_some(),
             )),
             Query::Leaves(m) => Some(Answer::Held(self.requests.leaves(*m))),
+            Query::Removed(m) => Some(Answer::Held(self.is_frozen(*m))),
             Query::HoldRoom { from, coming, coming_in_all } => {
                 Some(Answer::Bytes(self.held.room(*from, *coming, *coming_in_all)))
             }

@@ -152,6 +152,20 @@ fn joiners_of_a_view_that_waits_for_somebody_who_is_gone_are_answered_at_once() 
 }
 
 #[test]
+fn a_member_that_the_pending_view_removes_is_not_reported_as_suspected() {
+    let mut w = Waiting::coordinator();
+    w.from(4, payload::leave_request(survivor(1), survivor(4)));
+    w.node.run(ms(100));
+    w.suspect(4);
+    w.suspect(3);
+    let suspected = w.node.told().into_iter().filter_map(|e| match e {
+        AppEvent::Suspected(s) => Some(s.member),
+        _ => None,
+    });
+    assert_eq!(suspected.collect::<Vec<_>>(), [survivor(3)]);
+}
+
+#[test]
 fn the_view_of_the_successor_takes_the_place_of_a_waiting_one_with_the_same_number() {
     let mut w = Waiting::member();
     w.from(1, payload::view_multicast(&view(5, 1, &[1, 2, 3, 4]), None));
