@@ -251,10 +251,22 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     // A view that could not succeed the last primary one was never a candidate.
     let base = views.iter().find(|v| Some(v.id) == last);
     let left = |m: Uuid| h.life_of(m).is_some_and(|l| has_asked_to_leave(h, l, rest));
-    let is_candidate = |v: &View| {
-        base.is_none_or(|b| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members))
+    let succeeds =
+        |b: &View, v: &View| may_succeed(h, &voters(b, |m| v.contains(m) || !left(m)), &v.members);
+    let formed = formed(h);
+    let blocks = |v: &View| {
+        if base.is_none_or(|b| succeeds(b, v)) && is_lost(v) {
+            return true;
+        }
+        // A survivor that agreed to `v` is also bound by a predecessor that no survivor trusted, which may
+        // belong to another chain.
+        let earlier = formed.iter().map(|(_, f)| *f).filter(|f| f.id < v.id);
+        match earlier.filter(|f| f.members.iter().any(|m| v.contains(*m))).max_by_key(|f| f.id) {
+            Some(f) => succeeds(f, v) && (is_lost(v) || Some(f.id) > last && is_lost(f)),
+            None => v.members.len() >= quorum && is_lost(v),
+        }
     };
-    if views.iter().any(|v| is_candidate(v) && is_lost(v)) {
+    if views.iter().any(|v| blocks(v)) {
         return Some(Limit::LostMajority);
     }
     // Survivors of two chains must succeed the last view of both.
@@ -404,6 +416,43 @@ mod tests {
             crashed.iter().for_each(|l| push(&mut h, *l, What::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);
+        }
+    }
+
+    #[test]
+    fn a_lost_view_of_another_chain_excuses_p3_only_if_it_could_have_become_primary() {
+        let [d, e, f, g] = [3, 4, 5, 6].map(Life);
+        for (lost, excused) in [(&[A, B, d][..], true), (&[A, g, d], false)] {
+            let mut h = together();
+            for (life, name) in [(d, "D"), (e, "E"), (f, "F"), (g, "G")] {
+                add(&mut h, life, name);
+            }
+            says(&mut h, A, 3, A, 1);
+            install(&mut h, d, 4, A, lost);
+            for life in [A, B, C, g] {
+                push(&mut h, life, What::Died { power_off: false });
+            }
+            install(&mut h, e, 1, e, &[e, f]);
+            says(&mut h, e, 1, e, 1);
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(lost_majority(&h, 3).is_some(), excused, "{lost:?}");
+        }
+    }
+
+    #[test]
+    fn joiners_are_bound_by_a_primary_view_that_they_were_not_in() {
+        let [d, e, f] = [3, 4, 5].map(Life);
+        for (crashed, excused) in [(&[A, B][..], true), (&[], false)] {
+            let mut h = together();
+            says(&mut h, A, 3, A, 1);
+            push(&mut h, C, What::Died { power_off: false });
+            for (life, name) in [(d, "D"), (e, "E"), (f, "F")] {
+                add(&mut h, life, name);
+            }
+            install(&mut h, d, 4, A, &[A, B, d, e, f]);
+            crashed.iter().for_each(|l| push(&mut h, *l, What::Died { power_off: false }));
+            phase(&mut h, Phase::AtRest);
+            assert_eq!(lost_majority(&h, 3).is_some(), excused, "{crashed:?}");
         }
     }
 
