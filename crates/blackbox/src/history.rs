@@ -46,8 +46,9 @@ pub(crate) struct MemberLog {
     first_delivery: HashMap<MessageId, usize>,
     #[serde(skip)]
     installed: Vec<(Time, u64)>,
+    /// The notices since the last view.
     #[serde(skip)]
-    notices: Vec<Notice>,
+    pub(crate) notices: Vec<Notice>,
 }
 
 pub(crate) struct LoggedCall {

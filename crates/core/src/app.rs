@@ -298,7 +298,8 @@ pub enum AppEvent {
     },
     /// Not all survivors could be asked what they hold of these former members, or something that
     /// one of them holds could not be had: whether all survivors deliver the same of them is not
-    /// known. Told before the view without the former members.
+    /// known. Told before the view without the former members; or after it, if this member lagged
+    /// behind the sequencer and discards one of their messages.
     TailUnknown {
         /// The former members.
         of: Vec<Uuid>,

@@ -138,9 +138,9 @@ pub enum Event {
     Thaw,
     /// Down, from GMS: the frozen view is a merged one, which no other replaces, and the next is due.
     ViewOvertaken,
-    /// Down, from SEQUENCER: other members deliver a message in the installed view that this member
-    /// delivered before it.
-    DeliveredBeforeView,
+    /// Down, from SEQUENCER: some members deliver a message in the installed view, and others
+    /// delivered it before that view.
+    DeliveredInAnotherView,
     /// Up, from reliable multicast: these hold up a synchronous change of the view.
     HoldsUpView(Vec<Uuid>),
     /// Up, from reliable multicast: these survivors do not seem to know the frozen view.
@@ -346,6 +346,16 @@ pub enum Query {
     Sequencer,
     /// Does this member join with the view that waits? (membership; `Answer::Held`)
     Joins(Uuid),
+    /// Was this multicast sent before the announcement of a view that has removed a member here?
+    /// (membership; `Answer::Held`)
+    PrecedesRemoval {
+        /// The removed member.
+        of: Uuid,
+        /// The sender of the multicast.
+        src: Uuid,
+        /// Its sequence number.
+        seqno: i64,
+    },
     /// Which multicasts have arrived in part? (fragmentation)
     HalfReceived,
     /// Was a multicast delivered out of band that the digest does not cover yet? (reliable multicast)

@@ -192,12 +192,30 @@ pub enum Trace {
         /// What happened.
         step: &'static str,
     },
+    /// A member that keeps no copies stopped delivering the multicasts of a member that is being
+    /// removed. The survivors compare this position.
+    TailPosition {
+        /// The pending view.
+        view: ViewId,
+        /// The member that it removes.
+        of: Uuid,
+        /// Every sequence number up to this one was delivered.
+        delivered: i64,
+        /// The higher sequence numbers that were delivered out of band.
+        ahead: Vec<i64>,
+    },
     /// Not all survivors could be asked what they hold of these former members, or something that
     /// one of them held could not be had: whether all survivors deliver the same of them is not
     /// known. Every member that acts on such a decision says it.
     TailUnknown {
         /// Whom.
         of: Vec<Uuid>,
+    },
+    /// This member installed a view ahead of the sequencer's stream, and then discarded a message
+    /// of a removed member that was ordered before that view. The application gets `TailUnknown`.
+    OrderedTailDiscarded {
+        /// The removed member.
+        of: Uuid,
     },
     /// The change to this view is not synchronous, although this member wants that. Stated before
     /// the view.

@@ -39,8 +39,8 @@ pub enum Event {
     /// what they have delivered, and all of them get this event if it differs. In total order, the
     /// messages of a removed sequencer include those that it ordered for other members.
     /// A Java member that survives the sequencer may deliver those in a different order. With NAKACK4,
-    /// the ordered messages of any other removed member are not compared, and may differ without
-    /// this event.
+    /// the ordered messages of any other removed member are not compared. A survivor that lags behind
+    /// the sequencer discards them and gets this event at that moment, after the view.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

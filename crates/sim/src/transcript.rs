@@ -197,6 +197,10 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
         Trace::Retransmitted { to: None, of, seqno } => write!(w, "resends {seqno} of {}", n(of)),
         Trace::Purged { of, upto } => write!(w, "purges {} up to {upto}", n(of)),
         Trace::TailRepair { view, step } => write!(w, "{} is {step}", view_id(view, h)),
+        Trace::TailPosition { of, delivered, ahead, .. } => {
+            write!(w, "tail of {}: delivered up to {delivered}, and {ahead:?}", n(of))
+        }
+        Trace::OrderedTailDiscarded { of } => write!(w, "discards the ordered tail of {}", n(of)),
         Trace::TailUnknown { of } => write!(w, "tail unknown: {}", names(of, h)),
         Trace::NotSynchronous { view } => {
             write!(w, "{} is not synchronous", view_id(view, h))

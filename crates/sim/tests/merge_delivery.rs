@@ -2,8 +2,9 @@
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::{Duration, Trace};
+use rgroups_core::{Duration, SendResult, SyncLevel, Trace, app};
 use rgroups_sim::cluster::{Appetite, Provision};
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{MessageId, What};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -316,4 +317,173 @@ fn a_unicast_of_a_joiner_follows_the_view_that_a_state_transfer_holds_back() {
     let message = send(&mut c, "C", Some("B"), 20);
     c.run_for(15 * SECOND);
     assert_eq!(delivered_in_last_view(&c, "B"), [message].into());
+}
+
+fn drop_messages(c: &mut Cluster, from: &str, to: &str, protocol: &str, kind: &str) {
+    let (from, to) = (c.host(from), c.host(to));
+    let pattern = Pattern { from, to, ..Pattern::of_kind(protocol, kind) };
+    c.add_rule(Rule::new(pattern, Action::Drop, None));
+}
+
+fn await_members(c: &mut Cluster, name: &str, count: usize) {
+    let done = |c: &Cluster| c.view(name).is_some_and(|v| v.members.len() == count);
+    assert!(c.run_until(30 * SECOND, done), "{name} has no view of {count}");
+}
+
+/// Who multicasts in the view that D skips.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum SkippedSender {
+    Nobody,
+    Member,
+    Joiner,
+}
+
+#[test]
+fn a_member_that_delivers_the_messages_of_a_skipped_view_late_is_told() {
+    use SkippedSender::{Joiner, Member, Nobody};
+    let udp = tuned(StackPlan::udp());
+    let (order, vsync) = (ordered(udp.clone()), synchronous(udp));
+    let mut wrong = Vec::new();
+    for (stack, plan, sender) in [
+        ("order", &order, Nobody),
+        ("order", &order, Member),
+        ("order", &order, Joiner),
+        ("vsync", &vsync, Joiner),
+    ] {
+        let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
+        // D does not learn the decision about the next view, which brings a joiner or a new sequencer.
+        let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
+        drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
+        match sender {
+            Joiner => c.start("J"),
+            Member | Nobody => c.crash("A"),
+        }
+        await_members(&mut c, "C", members);
+        c.run_for(10 * MILLISECOND);
+        let from = if sender == Joiner { "J" } else { "C" };
+        let sent = (sender != Nobody).then(|| send(&mut c, from, None, 20));
+        c.start("K");
+        await_members(&mut c, "C", members + 1);
+        c.clear_rules();
+        await_members(&mut c, "D", members + 1);
+        c.run_for(3 * SECOND);
+        assert!(delivered_in_last_view(&c, "C").is_empty());
+        assert_eq!(delivered_in_last_view(&c, "D"), sent.into_iter().collect());
+        let told = ["C", "D"].map(|name| not_synchronous(&c, name));
+        if told != [false, sent.is_some()] {
+            wrong.push(format!("{stack}, {sender:?}: {told:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_to_office() {
+    let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+    c.partition(&[&["A", "B"], &["C", "D"]]);
+    await_view(&mut c, &["A", "B"]);
+    await_view(&mut c, &["C", "D"]);
+    // Each side has a forward that reaches its sequencer only after the merge.
+    drop_messages(&mut c, "B", "A", "SEQUENCER", "*");
+    drop_messages(&mut c, "D", "C", "SEQUENCER", "*");
+    let sent = ["B", "D"].map(|name| send(&mut c, name, None, 20));
+    c.heal();
+    c.run_until(30 * SECOND, |c| c.view("A").is_some_and(|v| v.is_merge()));
+    c.clear_rules();
+    await_view(&mut c, &["A", "B", "C", "D"]);
+    c.run_for(3 * SECOND);
+    let leads = c.view("A").expect("running").coordinator() == c.history().id(c.life("A").unwrap());
+    let (first, [former, sender]) =
+        if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
+    assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
+
+    c.start("J");
+    await_members(&mut c, "J", 5);
+    first.into_iter().for_each(|name| c.crash(name));
+    await_view(&mut c, &[former, sender, "J"]);
+    let new = send(&mut c, sender, None, 20);
+    c.run_for(3 * SECOND);
+    assert_eq!(delivered(&c, "J"), [new]);
+}
+
+#[test]
+fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledged() {
+    for (stack, plan) in stacks() {
+        let (mut whole, mut lost) = (0, 0);
+        // The last fragment leaves while C is excluded, or this long after B has the merged view.
+        for after_merge in [None, Some(0), Some(5), Some(200)] {
+            for to in [None, Some("B")] {
+                let case = format!("{stack}, to {to:?}, {after_merge:?} ms");
+                let mut c = group(1, plan.clone(), &ALL);
+                c.appetite("B", Appetite::Nothing);
+                let sync = app::Sync { level: SyncLevel::OnDeliver, timeout: None, to: None };
+                send(&mut c, "C", to, 5_000);
+                let large = Outgoing { sync: Some(sync), ..Outgoing::new(to, LARGE) };
+                let message = c.send("C", &large).expect("running");
+                c.run_for(SECOND);
+                c.freeze("C");
+                await_view(&mut c, &["A", "B"]);
+                if after_merge.is_none() {
+                    c.appetite("B", Appetite::Everything);
+                }
+                c.resume("C");
+                if after_merge.is_none() {
+                    // C excludes the others and sends the rest.
+                    c.partition(&[&["A", "B"], &["C"]]);
+                    await_view(&mut c, &["C"]);
+                    c.heal();
+                }
+                c.set_link("A", "C", Link { delay: 50 * MILLISECOND, ..Link::lan() });
+                await_members(&mut c, "B", 3);
+                c.run_for(after_merge.unwrap_or(0) * MILLISECOND);
+                c.appetite("B", Appetite::Everything);
+                c.run_for(30 * SECOND);
+
+                let outcome = facts(&c, "C").find_map(|what| match what {
+                    What::Resolved(m, SendResult::Synced(outcome)) if *m == message => {
+                        Some(outcome)
+                    }
+                    _ => None,
+                });
+                let outcome = outcome.unwrap_or_else(|| panic!("{case}: the send did not end"));
+                let b = c.history().id(c.life("B").expect("running"));
+                if delivered(&c, "B").contains(&message) {
+                    whole += 1;
+                } else {
+                    lost += 1;
+                    assert!(!outcome.acknowledged.contains(&b), "{case}: {outcome:?}");
+                    assert!(outcome.left.contains(&b), "{case}: {outcome:?}");
+                }
+                assert_eq!(reassembly_bytes(&c, "B"), 0, "{case}");
+            }
+        }
+        assert!(whole > 0 && lost > 0, "{stack}: {whole} whole, {lost} lost");
+    }
+}
+
+#[test]
+fn on_nakack4_a_survivor_that_discards_ordered_messages_of_a_removed_member_is_told() {
+    for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
+        let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+        if lags {
+            // C gets the view by unicast, ahead of the sequencer's stream.
+            drop_messages(&mut c, "A", "C", "NAKACK4", "MSG");
+            drop_messages(&mut c, "A", "C", "NAKACK4", "XMIT_RSP");
+        }
+        let sent = [(); 2].map(|()| send(&mut c, sender, None, 20));
+        c.run_for(10 * MILLISECOND);
+        c.crash("B");
+        await_view(&mut c, &["A", "C", "D"]);
+        c.clear_rules();
+        c.run_for(3 * SECOND);
+        let discards = lags && sender == "B";
+        assert_eq!(delivered(&c, "D"), sent);
+        assert_eq!(delivered(&c, "C").is_empty(), discards);
+        let events = ["A", "C", "D"].map(|name| {
+            let is_event =
+                |what: &&What| matches!(what, What::Trace(Trace::OrderedTailDiscarded { .. }));
+            facts(&c, name).filter(is_event).count()
+        });
+        assert_eq!(events, [0, usize::from(discards), 0], "{lags}, {sender}");
+    }
 }

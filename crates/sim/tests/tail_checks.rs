@@ -8,6 +8,7 @@ use rgroups_core::wire::{Header, ProtId, StablePayloadKind};
 use rgroups_core::{Duration, Trace, View};
 use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::network::Link;
 use rgroups_sim::oracle::{tails, views};
 use rgroups_sim::swarm::{self, Profile, Task};
 use rgroups_sim::{Cluster, Outgoing, Settings};
@@ -407,4 +408,28 @@ fn seeds_in_which_a_waiting_view_is_replaced_are_sound() {
         let summary = swarm::run(seed..seed + 1, &[Task::new(profile, 5)], 1, &|_| true);
         assert!(summary.failures.is_empty(), "{:?}", summary.failures[0].violations);
     }
+}
+
+#[test]
+fn a_flush_during_the_repair_does_not_disturb_it() {
+    let mut g = Group::of(Kin::Ours, &["A", "B", "S"]);
+    let tail = g.tail("S", TAIL, &["A"]);
+    // S answers the first round of the flush. The second one begins when B has answered too.
+    g.c.set_link("A", "B", Link { delay: Duration::from_millis(350), ..Link::lan() });
+    g.c.flush("A", None);
+    g.c.run_for(Duration::from_millis(10));
+    // By then the repair is waiting for the report of B.
+    g.drop("B", "K", "STABLE", "STABLE_GOSSIP");
+    g.c.crash("S");
+    g.c.run_for(SECOND / 2);
+    assert_eq!(g.gauge("K", "tail_repair_running"), 1);
+    g.c.clear_rules();
+    // Less than the time after which a survivor stops waiting for the decider.
+    g.c.run_for(SECOND / 4);
+    for name in ["K", "A", "B"] {
+        assert_eq!(g.c.view(name).expect("it runs").members.len(), 3, "{name}");
+    }
+    g.all_delivered(&["K", "A", "B"], &tail, TAIL);
+    assert_eq!(g.unknown(), [""; 0]);
+    g.sound();
 }

@@ -286,12 +286,19 @@ fn skipped(g: &Group, names: &[&str]) -> Vec<bool> {
     names.iter().map(|n| !g.sizes(n).contains(&5)).collect()
 }
 
+/// The members that raised `NotSynchronous`. They deliver J's messages one view later than the others.
+fn told_of_late_messages(g: &Group) -> Vec<&str> {
+    let (h, joiner) = (g.c.history(), g.c.life("J"));
+    assert!(g.in_different_views().iter().any(|m| Some(h.message(*m).sender) == joiner));
+    g.alone().into_iter().map(|(name, _)| name).collect()
+}
+
 #[test]
 fn a_decision_that_only_the_next_decider_has_heard_does_not_part_those_who_have_not() {
     let g = a_decider_that_dies_having_told("B");
     assert_eq!(skipped(&g, &["B", "C", "D", "J"]), [false, true, true, false]);
     assert_eq!(g.unlike(), [""; 0]);
-    assert_eq!(g.alone(), []);
+    assert_eq!(told_of_late_messages(&g), ["C", "D"]);
 }
 
 /// The next to decide has skipped a view that two of the others have installed with J.
@@ -300,7 +307,7 @@ fn a_decider_that_has_skipped_a_view_decides_about_a_joiner_that_it_does_not_kno
     let g = a_decider_that_dies_having_told("C");
     assert_eq!(skipped(&g, &["B", "C", "D", "J"]), [true, false, true, false]);
     assert_eq!(g.unlike(), [""; 0]);
-    assert_eq!(g.alone(), []);
+    assert_eq!(told_of_late_messages(&g), ["B", "D"]);
 }
 
 /// D stands still when J joins. How long until J is in, with how many.

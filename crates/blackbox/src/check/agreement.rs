@@ -139,7 +139,12 @@ impl<'a> Pair<'a> {
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
-        if exempt || delivery.view > Some(last) {
+        // Limit: "No tail repair with NAKACK4". A survivor that lags behind the sequencer is told
+        // after the view.
+        let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
+        let discarded = is_ordered(history, send)
+            && later.any(|n| matches!(n, Notice::TailUnknown(of) if *of == [sender.id]));
+        if exempt || discarded || delivery.view > Some(last) {
             return;
         }
         let agrees = b.delivery((sender.id, call.id)).is_some_and(|d| d.view <= Some(at_b));

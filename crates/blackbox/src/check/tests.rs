@@ -368,6 +368,20 @@ fn a_reported_sequencer_tail_explains_a_difference_found_at_a_later_removal() {
 }
 
 #[test]
+fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
+    for event in [false, true] {
+        let mut s = Script::new(Stack::UdpNew, Ordering::Total);
+        let m = s.send(C);
+        s.deliver(&[A], m);
+        s.view(&[A, B], 2, &[A, B]);
+        if event {
+            s.log(B, Record::Notice(Notice::TailUnknown(vec![C])));
+        }
+        assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
+    }
+}
+
+#[test]
 fn survivors_agree_on_the_tail_unless_told_otherwise() {
     for (stack, event, bad) in
         [(Stack::Udp, false, true), (Stack::Udp, true, false), (Stack::UdpNew, false, true)]

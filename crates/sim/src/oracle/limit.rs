@@ -56,8 +56,6 @@ limits! {
     OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
     /// The view has a Java member.
     JavaMembers = "java-members",
-    /// The member skipped a view, and delivers what was ordered in it one view later.
-    SkippedView = "ordered-in-a-skipped-view",
     /// A member raised `NotUniform`.
     NonUniformDelivery = "non-uniform-delivery",
     /// The message was sent before the receiver joined or merged.

@@ -145,18 +145,6 @@ fn false_event(
     })
 }
 
-/// Whether the member entered its view without having installed the one before it.
-fn skipped_a_view(h: &History, stay: &Stay) -> bool {
-    let views = h.views_of(stay.life);
-    let Some((_, previous)) = views.iter().rfind(|(i, _)| *i < stay.span.start) else {
-        return false;
-    };
-    match stay.view.is_merge() {
-        true => stay.view.subgroups.iter().all(|subgroup| subgroup.id != previous.id),
-        false => previous.id.id + 1 < stay.view.id.id,
-    }
-}
-
 fn delivered_before(h: &History, life: Life, m: MessageId, end: usize) -> bool {
     let mut before = h.facts_of(life).take_while(|(i, _)| *i < end);
     before.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
@@ -210,7 +198,7 @@ fn difference(
     transfers: &Transfers,
 ) -> Option<Violation> {
     // The limit under which `lacks` need not have delivered `m` in the view; `Err` if it has it in another way.
-    let excuse = |m: &MessageId, has: &Stay, lacks: &Stay| {
+    let excuse = |m: &MessageId, lacks: &Stay| {
         let message = h.message(*m);
         let in_a_state = || {
             let taken = |f: &Fact| matches!(&f.what, What::StateTaken(s) if s.contains(m));
@@ -247,8 +235,6 @@ fn difference(
             incomplete_state
         } else if fragmented && (sent_before_join || joined_midway()) {
             Some(Limit::SentBeforeJoin)
-        } else if c.ordered && skipped_a_view(h, has) {
-            Some(Limit::SkippedView)
         } else if c.ordered && delivered_before(h, lacks.life, *m, lacks.span.start) {
             // The event names the view in which the member met the message again.
             let views = h.views_of(lacks.life);
@@ -260,7 +246,7 @@ fn difference(
     };
     let mut differences = a.delivered.symmetric_difference(&b.delivered).filter_map(|m| {
         let (has, lacks) = if a.delivered.contains(m) { (a, b) } else { (b, a) };
-        Some((*m, has, lacks, excuse(m, has, lacks).ok()?))
+        Some((*m, has, lacks, excuse(m, lacks).ok()?))
     });
     let first = differences.next();
     let worst = first.iter().copied().chain(differences).find(|d| d.3.is_none()).or(first);

@@ -20,8 +20,7 @@ struct Passage {
     life: Life,
     from: Arc<View>,
     to: Arc<View>,
-    /// The positions at which it installed `from` and `to`.
-    entered: usize,
+    /// The position at which it installed `to`.
     at: usize,
     waited_since: Time,
     /// It said that it does not know whether all have the same.
@@ -52,21 +51,21 @@ pub(super) const NEARLY_A_SECOND: Duration = Duration::from_millis(750);
 /// Connections that broke while nobody could be reached are made again within this time.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Checks C11a for a stack without total order whose messages are not fragmented.
+/// Checks C11a for a stack without total order.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    let run = Run::of(h, false, u64::MAX);
+    let run = Run::of(h, false);
     [run.disagreements(), run.false_events()].concat()
 }
 
 /// Checks what the survivors delivered.
 pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
-    Run::of(h, c.ordered, c.frag_size).disagreements()
+    Run::of(h, c.ordered).disagreements()
 }
 
 /// Checks `TailUnknown` events. Views must be where the stack installed them.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
-    Run::of(h, c.ordered, c.frag_size).false_events()
+    Run::of(h, c.ordered).false_events()
 }
 
 /// What the checks need to know about a run.
@@ -80,24 +79,14 @@ struct Run<'a> {
     cuts: Vec<(Time, Time, Host, Host)>,
     /// The tail of a coordinator has messages of all members.
     ordered: bool,
-    frag_size: u64,
 }
 
 impl<'a> Run<'a> {
-    fn of(h: &'a History, ordered: bool, frag_size: u64) -> Self {
+    fn of(h: &'a History, ordered: bool) -> Self {
         let ours = h.all_lives().filter(|l| tag::is_rgroups(h.id(*l)));
         let passages = ours.flat_map(|l| passages(h, l)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
-        Self {
-            h,
-            passages,
-            sent,
-            transfers,
-            faults: Faults::of(h),
-            cuts: cuts(h),
-            ordered,
-            frag_size,
-        }
+        Self { h, passages, sent, transfers, faults: Faults::of(h), cuts: cuts(h), ordered }
     }
 
     /// The passages into the same view as `p`, which is one of them.
@@ -122,7 +111,11 @@ impl<'a> Run<'a> {
             let is_case = p.unknown.is_some() || !gone.is_empty() && p.survivors().count() > 1;
             is_case.then_some((p, gone))
         });
-        cases.filter_map(|(p, gone)| self.false_event(p, gone, &self.together(p))).collect()
+        let discards = self.h.facts.iter().enumerate().filter_map(|(at, f)| {
+            self.false_discard(f.life?, at, self.h.life_of(discarded_tail(&f.what)?)?)
+        });
+        let events = cases.filter_map(|(p, gone)| self.false_event(p, gone, &self.together(p)));
+        events.chain(discards).collect()
     }
 
     /// Compares what two survivors delivered of `s` before the same view.
@@ -146,7 +139,9 @@ impl<'a> Run<'a> {
             Some(Limit::SeparatedMembers)
         } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
             Some(Limit::LostSequencerTail)
-        } else if self.ordered && !tag::repairs_tails(h.id(p.life)) && s != p.from.coordinator() {
+        } else if difference.is_some_and(|(.., lacks)| {
+            self.lagged_behind_sequencer(if lacks == p.life { p } else { q }, s)
+        }) {
             Some(Limit::NoTailRepair)
         } else {
             None
@@ -158,6 +153,59 @@ impl<'a> Run<'a> {
         let text =
             format!("before view {view} {has} delivered #{m} of {sender}, and {lacks} did not");
         Some(Violation::new("C11a", text))
+    }
+
+    /// Whether a survivor without view synchrony reported that it discarded ordered messages of `s`,
+    /// or may have lost the sequencer before it received them.
+    fn lagged_behind_sequencer(&self, p: &Passage, s: Uuid) -> bool {
+        let (h, sequencer) = (self.h, p.from.coordinator());
+        if !self.ordered || tag::repairs_tails(h.id(p.life)) || s == sequencer {
+            return false;
+        }
+        let later = || h.facts_of(p.life).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.what);
+        let same_stream = |what: &&What| match what {
+            What::View(v) => v.coordinator() == sequencer && !v.is_merge(),
+            _ => true,
+        };
+        let caught_up = later().take_while(same_stream).any(|what| match what {
+            What::Delivered { message, multicast: true, .. } => {
+                h.message(*message).ordered && self.sent.get(message).is_some_and(|at| *at > p.at)
+            }
+            _ => false,
+        });
+        !caught_up || h.facts_of(p.life).any(|(_, f)| discarded_tail(&f.what) == Some(s))
+    }
+
+    /// Checks the `TailUnknown` that `life` raised after a view, for an ordered message of `sender`.
+    fn false_discard(&self, life: Life, at: usize, sender: Life) -> Option<Violation> {
+        let h = self.h;
+        let delivered_by = |life: Life| -> BTreeSet<MessageId> {
+            let delivered = h.facts_of(life).filter_map(|(i, f)| match f.what {
+                What::Delivered { message, .. } => Some(message).filter(|_| i < at),
+                _ => None,
+            });
+            delivered.collect()
+        };
+        let own = delivered_by(life);
+        let missed = |m: &MessageId| {
+            let message = h.message(*m);
+            message.sender == sender && message.to.is_none() && message.ordered && !own.contains(m)
+        };
+        let holds = h.all_lives().any(|other| delivered_by(other).iter().any(missed));
+        // The discarded multicast may be one that is not recorded as a delivery.
+        let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.what {
+            What::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
+            What::Calls(_) | What::Map(_) | What::Flushes(..) | What::Uses(_) => true,
+            _ => false,
+        });
+        tally::violates("C11a/event", holds, may_be_hidden.then_some(Limit::NoTailRepair)).then(
+            || {
+                let (who, sender) = (h.name(life), h.name(sender));
+                let text =
+                    format!("{who} raised TailUnknown for {sender}, but has all its messages");
+                Violation::new("C11a", text)
+            },
+        )
     }
 
     /// Whether one of `survivors` raised the event for a sequencer after `m` was sent.
@@ -256,10 +304,7 @@ impl<'a> Run<'a> {
             Some(Limit::ConcurrentViews)
         } else if self.began_elsewhere(p, unknown, &lives) {
             Some(Limit::TailWithoutCommonStart)
-        } else if !tag::repairs_tails(own)
-            && (self.has_hidden_multicasts(p, unknown, &lives)
-                || self.has_hidden_sequencer_multicasts(p, unknown, &lives))
-        {
+        } else if self.positions_differ(p, unknown, &lives) {
             Some(Limit::NoTailRepair)
         } else {
             None
@@ -324,76 +369,34 @@ impl<'a> Run<'a> {
             || may_fail && (gone_on() || unknown.of.iter().any(unheard))
     }
 
-    /// Whether the survivors may differ in a multicast of the removed sequencer that is not delivered:
-    /// a sender's own copy of a message without loopback, or an announcement of uniform order.
-    fn has_hidden_sequencer_multicasts(
-        &self,
-        p: &Passage,
-        unknown: &Unknown,
-        lives: &[Life],
-    ) -> bool {
-        if !self.ordered || !unknown.of.contains(&p.from.coordinator()) {
-            return false;
-        }
-        let h = self.h;
-        let delivered = |l: Life, m: MessageId| {
-            let mut facts = h.facts_of(l).take_while(|(_, f)| f.at <= unknown.at);
-            facts.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
+    /// Whether survivors that keep no copies stopped at different sequence numbers of a removed
+    /// member. Those also count multicasts that are not recorded as deliveries, such as fragments
+    /// and RPCs.
+    fn positions_differ(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+        let position = |life: Life, member: Uuid| {
+            let before = self.h.facts_of(life).take_while(|(_, f)| f.at <= unknown.at);
+            let positions = before.filter_map(|(_, f)| match &f.what {
+                What::Trace(Trace::TailPosition { view, of, delivered, ahead })
+                    if *of == member && view.id > p.from.id.id =>
+                {
+                    Some((*delivered, ahead))
+                }
+                _ => None,
+            });
+            positions.last()
         };
-        // The history does not show whether a sender got its own copy, unless it delivered a later one.
-        let delivered_later = |l: Life, sent_at: usize| {
-            self.sent.iter().any(|(m, at)| {
-                let message = h.message(*m);
-                *at > sent_at && message.to.is_none() && message.ordered && delivered(l, *m)
-            })
-        };
-        let missed_no_loopback = self.sent.iter().any(|(m, at)| {
-            let message = h.message(*m);
-            message.to.is_none()
-                && message.ordered
-                && !message.loopback
-                && (p.entered..p.at).contains(at)
-                && lives.contains(&message.sender)
-                && (!delivered_later(message.sender, *at)
-                    || lives.iter().any(|l| *l != message.sender && !delivered(*l, *m)))
-        });
-        // A survivor that missed an announcement still holds messages when the view ends.
-        let view_change = unknown.since..=unknown.at + LONGEST_WAIT;
-        let missed_announcement = |l: &Life| {
-            h.facts_of(*l)
-                .any(|(_, f)| matches!(f.what, What::NotUniform) && view_change.contains(&f.at))
-        };
-        missed_no_loopback || lives.iter().any(missed_announcement)
+        unknown.of.iter().any(|member| {
+            let positions = lives.iter().filter_map(|life| position(*life, *member));
+            positions.collect::<BTreeSet<_>>().len() > 1
+        })
     }
+}
 
-    /// Whether the tail may have had multicasts that no application sees: fragments of a message
-    /// that a survivor did not complete, or a view or merge request of a coordinator.
-    fn has_hidden_multicasts(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
-        let h = self.h;
-        let began = h.views_of(p.life).into_iter().rfind(|(i, v)| *i < p.at && v.is_merge());
-        let authors = self.authors(p, unknown);
-        let incomplete = self.sent.iter().any(|(m, at)| {
-            let message = h.message(*m);
-            let has = |l: &Life| {
-                let mut facts = h.facts_of(*l).take_while(|(_, f)| f.at <= unknown.at);
-                facts.any(
-                    |(_, f)| matches!(f.what, What::Delivered { message, .. } if message == *m),
-                )
-            };
-            message.to.is_none()
-                && message.size as u64 > self.frag_size
-                && authors.contains(&message.sender)
-                && *at < p.at
-                && began.as_ref().is_none_or(|(merged, _)| at > merged)
-                && !lives.iter().any(has)
-        });
-        let announces = |s: Life| {
-            h.views_of(s).iter().any(|(i, v)| {
-                *i < p.at && v.id.id >= p.from.id.id && (v.is_merge() || v.coordinator() == h.id(s))
-            })
-        };
-        let split = self.cuts.iter().any(|c| c.0 <= unknown.at && c.1 >= h.facts[p.entered].at);
-        incomplete || split && unknown.of.iter().filter_map(|s| h.life_of(*s)).any(announces)
+/// The removed member whose ordered message was discarded, if `what` reports that.
+fn discarded_tail(what: &What) -> Option<Uuid> {
+    match what {
+        What::Trace(Trace::OrderedTailDiscarded { of }) => Some(*of),
+        _ => None,
     }
 }
 
@@ -565,8 +568,8 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
         let at = events.peek().map(|(_, at, _)| *at);
         let of = events.flat_map(|(_, _, of)| of.iter().copied()).collect();
         let unknown = at.map(|at| Unknown { at, since: since.min(at), of });
-        let (from, entered) = (Arc::clone(&w[0].1), w[0].0);
-        Passage { life, from, to, entered, at: w[1].0, waited_since: since, unknown }
+        let from = Arc::clone(&w[0].1);
+        Passage { life, from, to, at: w[1].0, waited_since: since, unknown }
     };
     views.windows(2).map(passage).collect()
 }
@@ -804,6 +807,54 @@ mod tests {
             push(h, C, What::Consumes(None));
         });
         assert_eq!(names(&found), ["C11a"]);
+    }
+
+    #[test]
+    fn without_copies_the_event_is_accepted_only_if_sequence_numbers_differed() {
+        let violations = |of_c: (i64, Vec<i64>)| {
+            let mut h = together();
+            let view = view(9, B, &[B, C]).id;
+            for (life, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
+                let position = Trace::TailPosition { view, of: id(A), delivered, ahead };
+                push(&mut h, life, What::Trace(position));
+            }
+            push(&mut h, B, What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            [B, C].into_iter().for_each(|l| install(&mut h, l, 9, B, &[B, C]));
+            check(&h).len()
+        };
+        assert_eq!([(5, vec![]), (4, vec![]), (5, vec![7])].map(violations), [1, 0, 0]);
+    }
+
+    #[test]
+    fn a_survivor_must_report_the_ordered_tail_that_it_discards_and_no_other() {
+        let violations = |discards: bool, reports: bool| {
+            let mut h = History::default();
+            let ids = [1, 2, 3].map(|n| tag::tagged(n << 32, 7, 0));
+            for (i, id) in ids.into_iter().enumerate() {
+                h.add_life(Host(i), format!("M{i}"), id);
+            }
+            let install = |h: &mut History, number, lives: &[Life]| {
+                let members: Vec<Uuid> = lives.iter().map(|l| ids[l.0]).collect();
+                let view = Arc::new(View::new(number, ids[0], members));
+                lives.iter().for_each(|l| push(h, *l, What::View(Arc::clone(&view))));
+            };
+            install(&mut h, 3, &[A, B, C]);
+            let tail = send(&mut h, B, None);
+            deliver(&mut h, A, tail);
+            if !discards {
+                deliver(&mut h, C, tail);
+            }
+            install(&mut h, 4, &[A, C]);
+            if reports {
+                push(&mut h, C, What::Trace(Trace::OrderedTailDiscarded { of: ids[1] }));
+            }
+            let next = send(&mut h, A, None);
+            deliver(&mut h, C, next);
+            let run = Run::of(&h, true);
+            run.disagreements().len() + run.false_events().len()
+        };
+        assert_eq!([violations(true, true), violations(false, false)], [0, 0]);
+        assert_eq!([violations(true, false), violations(false, true)], [1, 1]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::payload::{self, Announced, Misfit};
 use super::{CURIOUS, Gms, MAX_EXCLUDED, Role};
 #[cfg(feature = "mutants")]
 use crate::mutants::Mutant;
+use crate::protocols::reliable::multicast_number;
 use crate::{Cx, Digest, Dir, DropReason, Event, GroupChange, Message, Time, Uuid, View, tag};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -70,6 +71,9 @@ impl Gms {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         let id = announced.id();
+        if let Some(seqno) = multicast_number(msg) {
+            self.stream.on_announcement(id, src, seqno);
+        }
         if src == cx.local() {
             return self.own_announcement(id);
         }

@@ -11,7 +11,7 @@
 //! acknowledgements), [`member`] (views received and installed), [`last_merge`] (for those who missed it), [`leaving`] (with [`dismissals`]), [`merging`] (with
 //! [`merge_plan`] and [`subgroup`]), [`requests`], [`holding`] (unicasts that come too early),
 //! [`pending`] (views that wait for tail repair), [`synchrony`] (views that are installed by all
-//! together), [`payload`] (messages).
+//! together), [`stream`] (views that overtake multicasts), [`payload`] (messages).
 
 mod batches;
 mod coordinator;
@@ -28,6 +28,7 @@ mod merging;
 mod payload;
 mod pending;
 mod requests;
+mod stream;
 mod subgroup;
 mod succession;
 mod synchrony;
@@ -151,6 +152,7 @@ pub struct Gms {
     dismissals: Dismissals,
     /// The merged view that was accepted last, for those who have missed it.
     last_merge: Option<LastMerge>,
+    stream: stream::Stream,
     /// Acknowledgements of the view that this member announced last.
     acks: Option<AckRound>,
     /// As coordinator: the digests that joiners were given, until they acknowledge a view.
@@ -222,6 +224,7 @@ impl Gms {
             requests: Requests::default(),
             dismissals: Dismissals::default(),
             last_merge: None,
+            stream: stream::Stream::default(),
             acks: None,
             acks_owed: BTreeMap::new(),
             merging: None,
@@ -472,7 +475,7 @@ impl Protocol for Gms {
                 self.repaired(*view, *agreed, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::DeliveredBeforeView) => {
+            (Dir::Down, Event::DeliveredInAnotherView) => {
                 if let Some(view) = self.view.clone().filter(|v| synchrony::is_synchronous(v)) {
                     self.say_not_synchronous(view.id, cx);
                 }
@@ -531,6 +534,9 @@ impl Protocol for Gms {
                 let comes = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
                 Some(Answer::Held(comes && !self.is_member(*m)))
             }
+            Query::PrecedesRemoval { of, src, seqno } => Some(Answer::Held(
+                self.excluded.contains(of) && self.stream.is_overtaken(*src, *seqno),
+            )),
             Query::HeldForView(from) => {
                 Some(Answer::Held(self.held.holds(*from) || self.sets_behind_view(*from)))
             }

@@ -123,6 +123,11 @@ impl Gms {
         if let Windows::Merge(digest) = &windows {
             self.last_merge = LastMerge::of(&view, digest);
         }
+        let removes = self.latest().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
+        // A synchronous view waits for the coordinator's multicasts, so it cannot overtake them.
+        if removes && !is_synchronous(&view) && view.coordinator() != cx.local() {
+            self.stream.on_removal(view.id);
+        }
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();
         let mut waiting = Vec::new();

@@ -37,6 +37,8 @@ pub(super) struct Delivering {
     /// Members that a merge brought back, until their first new message. What they forward again
     /// before that may have been delivered on this side already.
     reunited: BTreeSet<Uuid>,
+    /// Removed members whose discarded messages were reported in this view.
+    reported: BTreeSet<Uuid>,
 }
 
 /// Whose credit the messages are paid with that were given to the application.
@@ -101,6 +103,7 @@ impl Delivering {
             former: BTreeSet::new(),
             relieved: BTreeSet::new(),
             reunited: BTreeSet::new(),
+            reported: BTreeSet::new(),
         }
     }
 
@@ -126,6 +129,29 @@ impl Delivering {
         self.early.values().map(Vec::len).sum()
     }
 
+    /// Whether messages that were ordered in a view between `before` and `view` will be delivered
+    /// in `view`.
+    fn has_skipped(&self, before: &View, view: &View, local: Uuid) -> bool {
+        let skipped = match view.is_merge() {
+            true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
+            false => view.id.id.saturating_sub(before.id.id) > 1,
+        };
+        let any_new = |src: Uuid, messages: &[Message]| {
+            let mut origins = messages.iter().filter_map(|m| origin(src, m));
+            origins.any(|(sender, seqno)| view.contains(sender) && !self.seen.has(sender, seqno))
+        };
+        let next = view.coordinator();
+        let early = self.early.get(&next).filter(|_| view.together(local, next));
+        skipped
+            && (any_new(before.coordinator(), &self.beyond)
+                || early.is_some_and(|messages| any_new(next, messages)))
+    }
+
+    /// Whether `m` was the sequencer in an earlier view and is not in the installed one.
+    pub(super) fn is_relieved(&self, m: Uuid) -> bool {
+        self.relieved.contains(&m)
+    }
+
     /// What is owed below for what was consumed above.
     pub(super) fn owed(&self, what: &Consumed) -> Option<Consumed> {
         if what.pool != Pool::Ordered {
@@ -140,6 +166,7 @@ impl Delivering {
     /// This view is installed.
     pub(super) fn enter(&mut self, former: Option<Uuid>, view: &View, local: Uuid) {
         self.seen.enter(view);
+        self.reported.clear();
         self.reunited.retain(|m| view.contains(*m));
         self.reunited.extend(view.members.iter().filter(|m| view.reunites(local, **m)));
         let next = view.coordinator();
@@ -225,6 +252,9 @@ impl Sequencer {
         view: &Arc<View>,
         cx: &mut Cx<'_>,
     ) {
+        if before.is_some_and(|before| self.delivering.has_skipped(before, view, cx.local())) {
+            cx.raise(Dir::Down, Event::DeliveredInAnotherView);
+        }
         let beyond = core::mem::take(&mut self.delivering.beyond);
         let before = before.unwrap_or(view);
         let src = before.coordinator();
@@ -316,11 +346,29 @@ impl Sequencer {
             }
         };
         if !self.is_news(sender, seqno, flush_ack, is_partial(&m), cx) {
+            if let Some(ordered) = ordered {
+                self.report_if_tail(sender, ordered, cx);
+            }
             return settle(src, receipt, cx);
         }
         m.ordered = ordered.map(Box::new);
         if let Some(batch) = run.push(sender, m, room) {
             self.uniform.deliver(batch, cx);
+        }
+    }
+
+    /// Raises `TailUnknown` if a discarded message was ordered before the view that removed its
+    /// sender. Members that did not lag behind the sequencer have delivered it.
+    fn report_if_tail(&mut self, sender: Uuid, ordered: Ordered, cx: &mut Cx<'_>) {
+        if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.own) {
+            return;
+        }
+        let query = Query::PrecedesRemoval { of: sender, src: ordered.by, seqno: ordered.number };
+        if matches!(cx.ask_below(&query), Some(Answer::Held(true)))
+            && self.delivering.reported.insert(sender)
+        {
+            cx.trace(|| Trace::OrderedTailDiscarded { of: sender });
+            cx.tell(AppEvent::TailUnknown { of: [sender].into() });
         }
     }
 
@@ -351,7 +399,7 @@ impl Sequencer {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
             if self.delivering.reunited.contains(&sender) {
-                cx.raise(Dir::Down, Event::DeliveredBeforeView);
+                cx.raise(Dir::Down, Event::DeliveredInAnotherView);
             }
             return false;
         }

@@ -245,6 +245,11 @@ impl Sequencer {
             self.most_credit = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
         }
         self.uniform.leave_view(view, cx);
+        // Without tail repair, a returning sequencer must tell new forwards from late ones.
+        let returns = self.delivering.is_relieved(next) && !tag::repairs_tails(local);
+        if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
+            self.ordering.end_term(before);
+        }
         self.delivering.enter(former, view, local);
         self.ordering.forget_leavers(view, cx);
         self.ordering.reunite(view, cx);
@@ -258,7 +263,7 @@ impl Sequencer {
             let kept = former.is_none() || self.config.flush_forward_table;
             #[cfg(feature = "mutants")]
             let kept = kept && !cx.mutant(crate::mutants::Mutant::ForwardedOnce);
-            let announced = view.reunites(local, next) && tag::is_rgroups(next);
+            let announced = (view.reunites(local, next) || returns) && tag::is_rgroups(next);
             let announced = announced.then(|| ordering::view_number(view));
             let rewinds = kept;
             #[cfg(feature = "mutants")]

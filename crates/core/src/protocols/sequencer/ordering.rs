@@ -31,6 +31,8 @@ pub(super) struct Ordering {
     /// again, behind what was lost of it. And the view.
     begin_anew: BTreeSet<Uuid>,
     since: i64,
+    /// Members that forwarded to this one before it was relieved, until they begin anew.
+    former_clients: BTreeSet<Uuid>,
     /// Where own messages are wrapped.
     chunk: BytesMut,
 }
@@ -52,6 +54,8 @@ pub(super) struct Forwarded {
     acknowledge: bool,
     /// Everything of this sender begins anew with it, since this view.
     begins: Option<i64>,
+    /// It was meant for an earlier term of this member as the sequencer.
+    late: bool,
     payload: Body,
     receipt: Receipt,
 }
@@ -137,6 +141,11 @@ impl Ordering {
         }
     }
 
+    /// This member was the sequencer of `before`, and is not any more.
+    pub(super) fn end_term(&mut self, before: &View) {
+        self.former_clients.extend(before.members.iter().filter(|m| tag::is_rgroups(**m)));
+    }
+
     /// Nobody delivers what is ordered of who is not in the view.
     pub(super) fn forget_leavers(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.turns.retain(|t| match t {
@@ -144,6 +153,7 @@ impl Ordering {
             Turn::Of(f) => stays(f, view, cx),
         });
         self.held.retain(|f| stays(f, view, cx));
+        self.former_clients.retain(|m| view.contains(*m));
     }
 
     /// In this view. Members of JGroups say nothing.
@@ -228,12 +238,17 @@ impl Sequencer {
                 return false;
             };
             let begins = forwarding::begins(m);
+            if begins.is_some() {
+                self.ordering.former_clients.remove(&src);
+            }
+            let late = self.ordering.former_clients.contains(&src);
             let (mut rest, mut seqno) = (bytes.clone(), seqno);
             let forwarded = |seqno, bytes, receipt| Forwarded {
                 from: src,
                 seqno,
                 acknowledge,
                 begins,
+                late,
                 payload: Body::Bytes(Some(bytes)),
                 receipt,
             };
@@ -272,8 +287,8 @@ impl Sequencer {
     /// What came too early and was delivered meanwhile, through another sequencer, is done with.
     /// Its sender has it too, if it is one that agrees on last messages.
     ///
-    /// Any other sender may still need it to be ordered again, so it is kept. Its credit is returned
-    /// anyway: it may be a late forward to a former sequencer, for which no view will come.
+    /// Any other sender may still need it to be ordered again, so it is kept, unless it was meant for
+    /// an earlier term. Its credit is returned anyway, because the view may never come.
     pub(super) fn drop_held_and_delivered(&mut self, cx: &mut Cx<'_>) {
         let seen = self.delivering.seen();
         self.ordering.held.retain_mut(|f| {
@@ -282,7 +297,7 @@ impl Sequencer {
             }
             f.settle(cx);
             f.receipt = Receipt::default();
-            !tag::repairs_tails(f.from)
+            !tag::repairs_tails(f.from) && !f.late
         });
     }
 

@@ -42,7 +42,10 @@ impl ReliableMulticast {
             }
             Event::SentSoFar(d) => {
                 for (m, pair) in d.iter() {
-                    self.take_back(&[m], cx);
+                    // A flush raises this event too, and can name a member that is being removed.
+                    if !self.repair.is_pending(cx.group()) {
+                        self.take_back(&[m], cx);
+                    }
                     let Some(sender) = self.senders.get_mut(&m) else { continue };
                     sender.window.note_highest(pair.received, cx.now);
                     self.schedule.watch(&sender.window.gaps, cx);

@@ -35,8 +35,8 @@ mod tests;
 use super::{ReliableMulticast, Sender};
 use crate::wire::Flags;
 use crate::{
-    Answer, AppEvent, Batch, Cx, Dir, Duration, Event, Query, Time, TimerKey, Trace, Uuid, View,
-    ViewId, tag,
+    Answer, AppEvent, Batch, Cx, Dir, Duration, Event, Group, Query, Time, TimerKey, Trace, Uuid,
+    View, ViewId, tag,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -189,6 +189,12 @@ impl Repair {
         self.run.is_some()
     }
 
+    /// Whether a view waits that no installed view has superseded.
+    pub(super) fn is_pending(&self, group: &Group) -> bool {
+        let installed = group.view.as_ref().map(|view| view.id.id);
+        self.run.as_ref().is_some_and(|run| Some(run.view.id.id) > installed)
+    }
+
     /// Whether a merged view is accepted and not installed yet.
     pub(super) fn awaits_merge(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.view.is_merge())
@@ -278,6 +284,13 @@ impl ReliableMulticast {
         });
         for m in run.excluded.iter().chain(run.apart()) {
             if let Some(sender) = self.senders.remove(m) {
+                if !tag::repairs_tails(local) {
+                    cx.trace(|| {
+                        let Holding { delivered, ahead, .. } = sender.window.holding(*m, None);
+                        let ahead = ahead.iter().collect();
+                        Trace::TailPosition { view: view.id, of: *m, delivered, ahead }
+                    });
+                }
                 self.repair.frozen.insert(*m, Frozen { sender, cut: None, since: cx.now });
             }
         }

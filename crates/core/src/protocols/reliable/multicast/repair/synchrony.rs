@@ -285,11 +285,15 @@ impl ReliableMulticast {
         // Who is not named itself is with nobody else: the others with whom it was would miss it.
         let local = cx.local();
         let all = run.survivors.iter().all(|m| *m == local || cuts.iter().any(|(of, _)| of == m));
+        // A member that joined with a skipped view has multicast in it. The others deliver those
+        // messages before this view, which is not possible here.
+        let skipped_messages =
+            cuts.iter().any(|(m, cut)| run.view.contains(*m) && !cx.is_member(*m) && cut.upto != 0);
         let of_those_who_stay = cuts.into_iter().filter(|(m, _)| run.view.contains(*m));
         if agreed {
             self.repair.together = Some((run.view.id, of_those_who_stay.collect()));
         }
-        agreed && all
+        agreed && all && !skipped_messages
     }
 
     /// A view was installed: what waited goes on, that of the others and our own.

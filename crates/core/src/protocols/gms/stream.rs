@@ -1,0 +1,73 @@
+//! Where views are announced in the coordinator's stream of multicasts.
+//!
+//! A member normally accepts a view when its announcement is delivered, so after everything that
+//! the coordinator multicast before. A member that lags behind gets the view by unicast instead, and
+//! those multicasts arrive after it. SEQUENCER must know which ones they are (decision 067).
+
+use crate::{Uuid, ViewId};
+
+/// Tracks whether a view has overtaken the coordinator's multicasts.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    /// The last view whose announcement was delivered as a reliable multicast.
+    announced: Option<ViewId>,
+    lag: Lag,
+}
+
+#[derive(Debug, Default)]
+enum Lag {
+    /// No view has overtaken its announcement.
+    #[default]
+    None,
+    /// The view with this number has, and the announcement has not arrived yet.
+    Behind(u64),
+    /// It has arrived, as this multicast.
+    CaughtUp { src: Uuid, seqno: i64 },
+}
+
+impl Stream {
+    /// Records that multicast `seqno` of `src` announces `view`.
+    pub(super) fn on_announcement(&mut self, view: ViewId, src: Uuid, seqno: i64) {
+        self.announced = Some(view);
+        if matches!(self.lag, Lag::Behind(number) if view.id >= number) {
+            self.lag = Lag::CaughtUp { src, seqno };
+        }
+    }
+
+    /// Records that this member has accepted `view`, which removes members.
+    pub(super) fn on_removal(&mut self, view: ViewId) {
+        if self.announced != Some(view) {
+            self.lag = Lag::Behind(view.id);
+        }
+    }
+
+    /// Whether a view has overtaken multicast `seqno` of `src`.
+    pub(super) fn is_overtaken(&self, src: Uuid, seqno: i64) -> bool {
+        match self.lag {
+            Lag::None => false,
+            Lag::Behind(_) => true,
+            Lag::CaughtUp { src: announcer, seqno: end } => src == announcer && seqno < end,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testkit::id;
+
+    #[test]
+    fn only_multicasts_before_a_late_announcement_are_overtaken() {
+        let view = |number| ViewId { id: number, creator: id(1) };
+        let mut stream = Stream::default();
+        stream.on_announcement(view(2), id(1), 5);
+        stream.on_removal(view(2));
+        assert!(!stream.is_overtaken(id(1), 6));
+
+        stream.on_removal(view(4));
+        stream.on_announcement(view(3), id(1), 7);
+        assert!(stream.is_overtaken(id(1), 8));
+        stream.on_announcement(view(4), id(1), 9);
+        assert!(stream.is_overtaken(id(1), 8) && !stream.is_overtaken(id(1), 10));
+    }
+}
