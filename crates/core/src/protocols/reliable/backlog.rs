@@ -96,6 +96,11 @@ impl Backlog {
         self.lines.get(&dest).into_iter().flat_map(|line| &line.list).map(|w| &w.msg)
     }
 
+    /// The same messages, to change their headers.
+    pub(super) fn queued_mut(&mut self, dest: Option<Uuid>) -> impl Iterator<Item = &mut Message> {
+        self.lines.get_mut(&dest).into_iter().flat_map(|line| &mut line.list).map(|w| &mut w.msg)
+    }
+
     /// Whether no more is to be let down.
     fn is_full(&self) -> bool {
         self.bytes >= MOST_BYTES || self.messages >= MOST_MESSAGES

@@ -178,6 +178,9 @@ impl Delivering {
 
     /// What a sequencer had ordered when a merge relieved it may come in the merged view and look early.
     /// Its senders have forwarded it again; once that is delivered, it must not keep its credit.
+    ///
+    /// A sender that has left forwards nothing again. Its messages are kept in case they are early after
+    /// all, but their credit is returned.
     pub(super) fn drop_outdated(&mut self, cx: &mut Cx<'_>) {
         let seen = &self.seen;
         self.early.retain(|src, messages| {
@@ -185,6 +188,13 @@ impl Delivering {
             let outdated =
                 messages.iter().take_while(|m| origin(*src, m).is_some_and(done)).count();
             messages.drain(..outdated).for_each(|m| settle(*src, m.receipt, cx));
+            if self.relieved.contains(src) {
+                for m in messages.iter_mut().filter(|m| m.receipt.pool != Pool::Exempt) {
+                    if origin(*src, m).is_some_and(|(of, n)| !cx.is_member(of) || done((of, n))) {
+                        settle(*src, core::mem::take(&mut m.receipt), cx);
+                    }
+                }
+            }
             !messages.is_empty()
         });
     }

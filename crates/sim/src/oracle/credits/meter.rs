@@ -90,14 +90,9 @@ impl<'a> Meter<'a> {
         self.departures(pool, from, to).map(|d| d.passage)
     }
 
-    /// The part of [`Meter::sent`] that belongs to RPCs, states and total order.
-    pub(super) fn wrapped(
-        &self,
-        pool: Pool,
-        from: Life,
-        to: Uuid,
-    ) -> impl Iterator<Item = Passage> {
-        self.departures(pool, from, to).filter(|d| d.wrapped).map(|d| d.passage)
+    /// The part of [`Meter::sent`] that does not belong to RPCs, states or total order.
+    pub(super) fn plain(&self, pool: Pool, from: Life, to: Uuid) -> impl Iterator<Item = Passage> {
+        self.departures(pool, from, to).filter(|d| !d.wrapped).map(|d| d.passage)
     }
 
     /// What `to` counted in any of its accounts for `from`.

@@ -83,12 +83,14 @@ pub(super) fn check(
         let text = format!("{parts} is below {}, and only {less} can be explained", mine.max);
         found.push(Violation::new("E4", text));
     }
-    let wrapped = meter.wrapped(pool, p.sender, receiver);
-    let charged =
-        charged(h, ledger, p, &begun) + cost_between(wrapped, begun.sender, Time(u64::MAX));
-    if tally::violates("E6", mine.charged <= charged, None) {
+    // An accepted message may be admitted in any later view, so sends are compared over the whole run.
+    let plain: u64 = meter.plain(pool, p.sender, receiver).map(|p| p.cost).sum();
+    let sent = ledger.total(pool, p.sender, receiver);
+    let admitted = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, Time(u64::MAX));
+    if tally::violates("E6", plain <= sent && mine.charged <= admitted, None) {
         let text = format!(
-            "{s} to {r} ({pool:?}): {} were charged, but applications sent only {charged}",
+            "{s} to {r} ({pool:?}): {} were charged for {admitted} admitted, and in the whole run \
+             {plain} were admitted for {sent} that the application sent",
             mine.charged
         );
         found.push(Violation::new("E6", text));
@@ -122,14 +124,6 @@ fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64
         }
     }
     by_cost.iter().map(|(cost, n)| cost * n.surplus.min(n.outstanding).max(0) as u64).sum()
-}
-
-/// The most that the application's own sends can have cost in the sender's account.
-fn charged(h: &History, ledger: &Ledger<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
-    let all = || ledger.messages(p.pool, p.sender, h.id(p.receiver));
-    let charged = all().filter(|s| s.charged_after(begun.sender));
-    charged.map(|s| ledger.cost(s.message)).sum::<u64>()
-        + ledger.one_in_pieces(all().filter(|s| !s.charged_after(begun.sender)))
 }
 
 /// Granted in the old account, taken in the new one.

@@ -161,6 +161,7 @@ fn credit_that_is_lost_at_rest_breaks_e4() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
     for life in [A, B, C] {
+        count(&mut h, life, A, 300);
         deliver(&mut h, life, m);
     }
     phase(&mut h, Phase::AtRest);
@@ -215,6 +216,7 @@ fn a_message_of_a_protocol_that_costs_credit_breaks_e6() {
     let mut h = together();
     let m = cast(&mut h, A, 300);
     deliver(&mut h, B, m);
+    admit(&mut h, A, 200, &[]);
     come_to_rest(&mut h);
     sample(&mut h, A, B, |a| (a.balance, a.charged) = (500, 500));
     sample(&mut h, B, A, |a| a.ungranted = 500);

@@ -4,6 +4,7 @@
 use super::super::syncs::Arrivals;
 use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
+use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
 use crate::{Cx, Digest, Event, Group, Trace, Uuid, View};
 
@@ -92,6 +93,9 @@ impl ReliableMulticast {
 
     fn install(&mut self, v: &View, cx: &mut Cx<'_>) {
         self.repair.void_kept_back(cx);
+        if let Some(acks) = &mut self.acks {
+            acks.backlog.queued_mut(None).for_each(|msg| void_if_relieved(msg, cx));
+        }
         self.take_back(&v.members, cx);
         self.add_members(v, cx);
         let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
