@@ -516,7 +516,7 @@ mod tests {
             cluster: "test".into(),
             clock: Clock::start(),
             inbox: Inbox::new(Arc::new(waker)),
-            outbox: Outbox::new(1000),
+            outbox: Outbox::new(1000, 16_000_000),
             largest: crate::largest::Largest::default(),
             report_consumed,
             view: watch::Sender::default(),

@@ -3,6 +3,7 @@
 use crate::state::StateResponder;
 use crate::{Address, Primacy, View, ViewId};
 use bytes::Bytes;
+use rgroups_core::plan::{ProtocolConfig, StackPlan};
 use rgroups_core::protocols::entry::NO_FC_ALLOWANCE;
 use rgroups_core::wire::Flags;
 use rgroups_core::{Consumed, Delivery, Disposition, Message, Pool, Receipt, Row, Uuid, tag};
@@ -12,9 +13,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 /// Bytes of reliable messages without flow control that each rgroups sender may have queued
-/// whatever the limit. Such a sender slows down by itself well before this, unless its stack has no
-/// flow control at all.
-const RESERVED_PER_SENDER: u64 = 8 * NO_FC_ALLOWANCE;
+/// whatever the limit. Such a sender slows down by itself before this, unless its stack has no flow
+/// control at all.
+///
+/// A sender can queue its allowances, and the quarter of its flow-controlled backlog that refills
+/// them. That backlog is at most twice each credit or window, and unicast credit serves ordered
+/// multicasts too. The multiple of the allowance covers large messages and the sender's own queues.
+pub(crate) fn reserved_per_sender(plan: &StackPlan) -> u64 {
+    let backlog = |p: &ProtocolConfig| match p {
+        ProtocolConfig::Mfc(c) => c.max_credits.0,
+        ProtocolConfig::Ufc(c) => c.max_credits.0,
+        ProtocolConfig::Nakack4(c) => c.capacity_bytes.0,
+        ProtocolConfig::Unicast4(c) => c.capacity_bytes.0,
+        _ => 0,
+    };
+    plan.protocols.iter().map(backlog).fold(8 * NO_FC_ALLOWANCE, u64::saturating_add)
+}
 
 /// One thing that happened.
 #[derive(Debug)]
@@ -98,16 +112,19 @@ pub(crate) enum Refill {
 pub(crate) struct Outbox {
     state: Mutex<State>,
     exempt_limit: u64,
+    /// See [`reserved_per_sender`].
+    reserved: u64,
     /// Bytes delivered and not consumed: here, and taken by the reader but not yet given back.
     unconsumed: AtomicU64,
     refused: AtomicU64,
 }
 
 impl Outbox {
-    pub(crate) fn new(exempt_limit: u64) -> Self {
+    pub(crate) fn new(exempt_limit: u64, reserved: u64) -> Self {
         Self {
             state: Mutex::default(),
             exempt_limit,
+            reserved,
             unconsumed: AtomicU64::new(0),
             refused: AtomicU64::new(0),
         }
@@ -174,7 +191,7 @@ impl Outbox {
             let of_sender = state.exempt_reliable.get(&from).copied().unwrap_or(0) + weight(m);
             let fits = state.exempt == 0
                 || state.exempt + weight(m) <= self.exempt_limit
-                || (reliable && tag::is_rgroups(from) && of_sender <= RESERVED_PER_SENDER);
+                || (reliable && tag::is_rgroups(from) && of_sender <= self.reserved);
             if fits {
                 state.exempt += weight(m);
                 if reliable {
@@ -316,7 +333,7 @@ mod tests {
 
     #[test]
     fn an_abandoned_queue_gives_everything_back() {
-        let q = Outbox::new(1000);
+        let q = Outbox::new(1000, 16_000_000);
         assert!(q.push(batch(vec![message(Pool::Multicast, 500)])).is_empty());
         assert_eq!(q.abandon(Disposition::Failed, Disposition::NotReceiving)[0].bytes, 500);
         assert_eq!(q.push(batch(vec![message(Pool::Multicast, 700)]))[0].bytes, 700);
@@ -325,7 +342,7 @@ mod tests {
 
     #[test]
     fn only_exempt_messages_have_a_limit() {
-        let q = Outbox::new(1000);
+        let q = Outbox::new(1000, 16_000_000);
         let three = || (0..3).map(|_| message(Pool::Exempt, 500)).collect();
         q.push(batch(three()));
         assert_eq!(q.gauges().0, 2);
@@ -336,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_dropped_reliable_message_fails_and_is_announced_to_the_reader() {
-        let q = Outbox::new(1000);
+        let q = Outbox::new(1000, 16_000_000);
         let back = q.push(batch((0..4).map(|_| message(Pool::Exempt, 500)).collect()));
         assert_eq!((back[0].messages, back[0].disposition), (2, Disposition::Failed));
         let Refill::Items(items) = q.refill(None) else { panic!("messages are queued") };

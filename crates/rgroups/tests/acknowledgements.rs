@@ -211,6 +211,33 @@ fn no_fc_messages_slow_their_sender_instead_of_being_dropped() {
     }
 }
 
+/// Flow-controlled traffic refills the `NO_FC` allowance, so more credit lets more of it queue up.
+#[test]
+fn no_fc_messages_are_not_dropped_with_very_large_credits() {
+    const SIZE: usize = 50_000;
+    // 100 MB, of which 20 MB bypass flow control.
+    const COUNT: u32 = 2_000;
+    let config = config(Kind::InProcess).set("UFC", "max_credits", "100m").expect("valid");
+    let Member { ch: a, events } = join(&config, "A");
+    drop(events);
+    let builder = Channel::builder(config).name("B").inbound_limit(1_000_000);
+    let (ch, events) = block_on(builder.connect("test")).expect("joins");
+    let mut b = Member { ch, events };
+    let to = b.ch.address();
+    while !a.view().contains(to) {
+        thread::sleep(Duration::from_millis(2));
+    }
+    for n in 0..COUNT {
+        let m = Message::unicast(to, numbered(n, SIZE));
+        block_on(a.send(if n % 5 == 0 { m.with_flags(Flags::NO_FC) } else { m })).expect("sent");
+    }
+    await_received(&b.ch, COUNT.into());
+    assert_eq!(b.ch.stats().dropped_over_inbound_limit, 0);
+    for n in 0..COUNT {
+        assert_eq!(common::number(&message(&mut b)).1, n);
+    }
+}
+
 /// The driver submits about 1 MB in each turn, so most of these are still in its queue when the
 /// flush asks the member what it has sent.
 #[test]

@@ -9,7 +9,7 @@ use crate::events::Events;
 use crate::inbox::{Inbox, Request};
 use crate::largest::Largest;
 use crate::net::Net;
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, reserved_per_sender};
 use crate::receiver::{self, Receiver};
 use crate::shared::{Clock, Cuts, Ended, Shared};
 use crate::state::{Form, State, StateReader};
@@ -72,7 +72,8 @@ impl ChannelBuilder {
     /// Beyond the limit, unreliable messages are dropped. So are reliable ones of a sender that
     /// ignores backpressure, which the reader learns from
     /// [`Event::MessagesDropped`](crate::Event::MessagesDropped). rgroups senders bound their own
-    /// `NO_FC` messages, and up to 16 MB of each are queued regardless of the limit. Drops are counted
+    /// `NO_FC` messages, which are queued regardless of the limit: for each sender, up to 16 MB plus
+    /// the configured credits or window sizes. Drops are counted
     /// in [`Stats::dropped_over_inbound_limit`](crate::Stats::dropped_over_inbound_limit).
     pub fn inbound_limit(mut self, bytes: usize) -> Self {
         self.inbound_limit = bytes as u64;
@@ -214,7 +215,7 @@ impl ChannelBuilder {
             cluster: cluster.to_owned(),
             clock: Clock::start(),
             inbox: Inbox::new(waker),
-            outbox: Outbox::new(self.inbound_limit),
+            outbox: Outbox::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
             largest: Largest::new(node.stack(), self.config.plan(), cluster),
             report_consumed: report_consumed(self.config.plan()),
             view: watch::Sender::default(),
