@@ -3,9 +3,10 @@
 use super::*;
 use crate::attributes::ByteSize;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
 use crate::testkit::{Solo, id, view};
 use crate::testkit_cluster::{Cluster, tagged};
-use crate::wire::header::FragHeader;
+use crate::wire::header::{FragHeader, UnicastHeader};
 use crate::wire::{Body, Flags};
 use crate::{OpId, Pool, Rng, Time, Uuid};
 use alloc::boxed::Box;
@@ -242,6 +243,28 @@ fn unfinished_messages_go_with_their_sender() {
         }
     });
     assert_eq!(left, 0);
+}
+
+#[test]
+fn a_new_unicast_connection_discards_the_unfinished_messages_of_the_old_one() {
+    let unicast = ReliableUnicast::new(Unicast3Config::default());
+    let mut s = Solo::new(1, [Box::new(unicast) as Box<dyn Protocol>, frag2(100)].into());
+    let peer = tagged(2);
+    s.install(crate::View { members: [id(1), peer].into(), ..(*view(1, &[1])).clone() }.into());
+    let mut kept_after = |mut m: wire::Message, conn_id, seqno| {
+        let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };
+        m.src = Some(peer.into());
+        s.arrive(2, m.with_header(ProtId::UNICAST3, Header::Unicast(header)));
+        s.run(Duration::ZERO);
+        match s.ask(&Query::Reassembling(peer)) {
+            Some(Answer::Bytes(bytes)) => bytes,
+            other => panic!("{other:?}"),
+        }
+    };
+    let message = |size| wire::Message::unicast(id(1), Body::bytes(pattern(size)));
+    assert_eq!(kept_after(fragments(message(250), 100).remove(0), 7, 1), 100);
+    assert_eq!(kept_after(message(1), 7, 2), 100);
+    assert_eq!(kept_after(message(1), 8, 1), 0);
 }
 
 /// What member 1 gets from each sender and class, in order: class and number, then filling.
