@@ -142,8 +142,8 @@ pub struct FetchedState {
     pub provider: Uuid,
     /// What it gave; `None` also for a state that came in parts.
     pub state: Option<Bytes>,
-    /// What it contains: of each sender, all ordered multicasts up to this number.
-    pub contains: Vec<(Uuid, i64)>,
+    /// The multicasts that it contains.
+    pub contains: crate::protocols::state::Contents,
 }
 
 /// Why there is no state.
@@ -321,6 +321,14 @@ pub enum AppEvent {
     KeptNoLonger {
         /// Whose.
         of: Uuid,
+    },
+    /// Multicasts were dropped because the fetched state lacks them and contains later ones of the
+    /// same sender.
+    MissingFromState {
+        /// Their sender.
+        from: Uuid,
+        /// How many.
+        count: u64,
     },
     /// This member forms a group of its own. Told before its first view.
     Founded {

@@ -154,6 +154,16 @@ pub enum Event {
     /// Up, from MERGE3, STABLE and reliable multicast: this member has a newer view than ours, or
     /// sends although it is not in ours.
     NewerView(Uuid),
+    /// Up, to state transfer: these multicasts do not reach the application, although the digest
+    /// covers them.
+    Skipped {
+        /// The member whose sequence numbers they have.
+        of: Uuid,
+        /// The sequence number before the first one.
+        after: i64,
+        /// The sequence number of the last one.
+        last: i64,
+    },
     /// Down, from the entry layer to state transfer: fetch a state.
     FetchState(FetchState),
     /// Down, from the entry layer to state transfer: the application's answer to a request.
@@ -457,6 +467,13 @@ pub enum Answer {
     },
     /// To `Leaves`, `Queued`, `HeldForView`, `MulticastsWait`, `WaitsAbove` and `Offers`.
     Held(bool),
+}
+
+impl Event {
+    /// [`Event::Skipped`] for one multicast.
+    pub(crate) fn skipped(of: Uuid, seqno: i64) -> Self {
+        Event::Skipped { of, after: seqno.saturating_sub(1), last: seqno }
+    }
 }
 
 /// What a leave has to wait for.

@@ -229,6 +229,14 @@ pub enum Trace {
         /// Whose.
         of: Uuid,
     },
+    /// Multicasts were dropped because the fetched state lacks them and contains later ones of the
+    /// same sender.
+    MissingFromState {
+        /// Their sender.
+        from: Uuid,
+        /// How many.
+        count: u64,
+    },
     /// What this member says of its view, whether it is the primary one, changed or was renewed.
     Primary {
         /// The view.

@@ -295,6 +295,12 @@ pub const ALL: &[Code] = &[
         "an answer that the filter of the call does not accept",
         "nothing: the call was carried out there",
     ),
+    code(
+        "RG0813",
+        None,
+        "a member fetched a state that lacks a call, and did not carry the call out",
+        "call that member again",
+    ),
     code("RG0901", None, "the stack has no COUNTER", "add it: config.on_top(\"COUNTER\")"),
     code(
         "RG0902",

@@ -8,6 +8,7 @@ use crate::{Address, Message, Primacy, View, ViewId};
 use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core as core;
+use rgroups_core::protocols::state::Inclusion;
 use rgroups_core::{Command, Consumed, Disposition, Row, Uuid};
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -65,6 +66,9 @@ pub enum Event {
     /// [`inbound_limit`](crate::ChannelBuilder::inbound_limit) was queued. Only a sender that ignores
     /// backpressure can cause it: a JGroups member that sets `NO_FC`, or a stack without flow
     /// control. The event follows the messages that were queued at the time.
+    ///
+    /// It is also raised for multicasts that a fetched state lacks although it contains later ones
+    /// of the same sender, because they can no longer be delivered in order.
     MessagesDropped {
         /// Their sender.
         from: Address,
@@ -405,14 +409,15 @@ impl Events {
                 give_back(&mut self.held, self.from, m.receipt);
                 self.held_weight += weight(&m);
                 self.last = Some((self.from, m.receipt.place));
-                if self.cut.as_ref().is_some_and(|c| c.contains(self.from, &m)) {
-                    continue;
-                }
+                let number = self.cut.as_ref().and_then(|_| m.numbered(self.from));
                 let m = Message::from_wire(Address(self.from), m.wire);
-                return Some(Happening::Event(Event::Message(m)));
+                match self.unless_in_state(self.from, number, m) {
+                    Some(event) => return Some(Happening::Event(event)),
+                    None => continue,
+                }
             }
-            if let Some(m) = self.next_of_row() {
-                return Some(Happening::Event(Event::Message(m)));
+            if let Some(event) = self.next_of_row() {
+                return Some(Happening::Event(event));
             }
             match self.ready.pop_front()? {
                 Item::View(v) => return Some(Happening::Event(Event::View(v))),
@@ -454,14 +459,33 @@ impl Events {
         }
     }
 
-    fn next_of_row(&mut self) -> Option<Message> {
-        let row = self.row.as_mut()?;
-        while let Some(payload) = row.next() {
-            let (from, number) = (row.from, row.number);
+    /// The event for a message that was just taken, unless a fetched state contains it.
+    fn unless_in_state(
+        &mut self,
+        from: Uuid,
+        number: Option<(Uuid, i64)>,
+        message: Message,
+    ) -> Option<Event> {
+        match self.cut.as_ref().zip(number).map(|(cut, number)| cut.inclusion(number)) {
+            None | Some(Inclusion::Later) => Some(Event::Message(message)),
+            Some(Inclusion::Included) => None,
+            Some(Inclusion::Missing) => {
+                self.fail();
+                Some(Event::MessagesDropped { from: Address(from), count: 1 })
+            }
+        }
+    }
+
+    fn next_of_row(&mut self) -> Option<Event> {
+        loop {
+            let row = self.row.as_mut()?;
+            let Some(payload) = row.next() else { break };
+            let (from, number) = (row.from, (row.numbered_by, row.number));
             self.held_weight += crate::inbox::cost_of(payload.len());
             self.last = Some((from, row.account.place));
-            if !self.cut.as_ref().is_some_and(|c| c.contains_number(row.numbered_by, number)) {
-                return Some(Message::received(Address(from), payload));
+            let message = Message::received(Address(from), payload);
+            if let Some(event) = self.unless_in_state(from, Some(number), message) {
+                return Some(event);
             }
         }
         self.end_row();
@@ -568,6 +592,26 @@ mod tests {
         assert!(events.try_next().is_some());
         let acknowledged = |c: &Consumed| c.rsvp == Some(RsvpTag { id: 7 });
         assert!(reported(&events).iter().any(acknowledged));
+    }
+
+    #[test]
+    fn an_unread_message_that_a_fetched_state_lacks_is_reported_or_returned() {
+        let (_poll, mut events) = events(0);
+        let message = |seqno| {
+            let header = wire::Header::NakAck(wire::header::NakAckHeader::Msg(seqno));
+            let m = wire::Message::multicast(wire::Body::Empty);
+            rgroups_core::Message::from(m.with_header(wire::ProtId::NAKACK2, header))
+        };
+        let messages = [1, 2, 3].map(message).into();
+        events.owner.shared.outbox.push(vec![Item::Messages { from: FROM, messages }]);
+        let mut contents = rgroups_core::protocols::state::Contents::up_to([(FROM, 2)]);
+        contents.skip(FROM, 0, 1);
+        events.owner.shared.cuts.add(contents);
+
+        assert!(matches!(events.try_next(), Some(Event::MessagesDropped { count: 1, .. })));
+        assert!(matches!(events.try_next(), Some(Event::Message(_))));
+        assert!(reported(&events).iter().any(|c| c.disposition == Disposition::Failed));
+        assert!(events.try_next().is_none());
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
-    /// Reliable messages were dropped at the inbound limit ([`Event::MessagesDropped`]).
+    /// Reliable messages were dropped ([`Event::MessagesDropped`]).
     fn messages_dropped(&mut self, from: Address, count: u64) -> impl Future<Output = ()> + Send {
         let _ = (from, count);
         async {}

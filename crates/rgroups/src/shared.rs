@@ -11,6 +11,7 @@ use crate::state::{Acceptor, Cut, Form};
 use crate::stats::{Gauges, Stats};
 use crate::{Address, View};
 use rgroups_core::protocols::primary::Minority;
+use rgroups_core::protocols::state::Contents;
 use rgroups_core::{Primacy, PrimaryClaim, Time, Uuid};
 use std::collections::HashMap;
 use std::io;
@@ -122,7 +123,7 @@ pub(crate) struct Cuts {
 
 impl Cuts {
     /// A state was fetched.
-    pub(crate) fn add(&self, contains: &[(Uuid, i64)]) -> u64 {
+    pub(crate) fn add(&self, contains: Contents) -> u64 {
         let number = self.number() + 1;
         let cut = Arc::new(Cut::new(number, contains));
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);

@@ -96,6 +96,7 @@ fn conditions() -> Conditions {
         flow_control: true,
         ordered: false,
         states: false,
+        state_padding: 0,
         windows: None,
         bounds: None,
     }

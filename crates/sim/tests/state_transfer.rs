@@ -2,12 +2,13 @@
 
 mod state_common;
 
-use rgroups_core::SendResult;
-use rgroups_core::app::{StateEnd, StateOutcome};
+use rgroups_core::app::{StateEnd, StateOutcome, Sync};
+use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::rpc::{Status, Wait};
-use rgroups_sim::cluster::{Appetite, Cluster, Handling, Provision, StateEnded};
-use rgroups_sim::history::What;
+use rgroups_core::rpc::{Failure, Status, Wait};
+use rgroups_core::{SendResult, SyncLevel, Trace};
+use rgroups_sim::cluster::{Appetite, Cluster, Handling, Outgoing, Provision, StateEnded};
+use rgroups_sim::history::{MessageId, What};
 use rgroups_sim::network::Link;
 use state_common::{SECOND, all_know_the_same, ends, id, ms, plan, traffic};
 
@@ -229,4 +230,112 @@ fn a_held_back_view_does_not_end_a_call_to_a_member_that_joined_after_it() {
         _ => None,
     });
     assert_eq!(status, Some(&Status::TimedOut { sent: true }));
+}
+
+/// What became of a multicast at a member that fetched a state.
+#[derive(Debug, PartialEq)]
+struct Fate {
+    known: bool,
+    acknowledged: bool,
+    failed: bool,
+    reported: bool,
+}
+
+const DELIVERED: Fate = Fate { known: true, acknowledged: true, failed: false, reported: false };
+const REPORTED: Fate = Fate { known: false, acknowledged: false, failed: true, reported: true };
+
+fn awaited(size: usize) -> Outgoing {
+    let sync = Sync { level: SyncLevel::OnDeliver, timeout: Some(60 * SECOND), to: None };
+    Outgoing { sync: Some(sync), ..Outgoing::new(None, size) }
+}
+
+/// Lets the transfer of `name` end, and returns what became of `m` there.
+fn fate(c: &mut Cluster, name: &str, m: MessageId) -> Fate {
+    c.run_for(20 * SECOND);
+    assert!(matches!(ends(c, name)[..], [StateEnded::Given(..)]), "{:?}", ends(c, name));
+    let facts = &c.history().facts;
+    let outcome = facts.iter().find_map(|f| match &f.what {
+        What::Resolved(of, SendResult::Synced(outcome)) if *of == m => Some(outcome),
+        _ => None,
+    });
+    let outcome = outcome.expect("the send has ended");
+    Fate {
+        known: c.contents(name).expect("it runs").contains(&m),
+        acknowledged: outcome.acknowledged.contains(&id(c, name)),
+        failed: outcome.failed.contains(&id(c, name)),
+        reported: facts.iter().any(|f| {
+            f.life == c.life(name) && matches!(f.what, What::Trace(Trace::MissingFromState { .. }))
+        }),
+    }
+}
+
+/// B fetches the state of A, and the request arrives after A has run `sends`.
+fn provider_sends<T>(plan: StackPlan, sends: impl FnOnce(&mut Cluster) -> T) -> (Cluster, T) {
+    let mut c = state_common::cluster(1, &["A", "B", "C"], Link::lan(), plan);
+    c.set_link("B", "A", Link { delay: ms(200), ..Link::lan() });
+    c.fetch_state("B", Some("A"), 10 * SECOND);
+    c.run_for(ms(10));
+    let sent = sends(&mut c);
+    (c, sent)
+}
+
+#[test]
+fn a_multicast_that_the_provider_sent_without_loopback_is_delivered_or_reported() {
+    for plan in [plan(), plan().insert_below("FRAG2", SequencerConfig::default())] {
+        for (overtaken, expected) in [(false, DELIVERED), (true, REPORTED)] {
+            let (mut c, m) = provider_sends(plan.clone(), |c| {
+                let m = c.send("A", &Outgoing { loopback: false, ..awaited(100) });
+                if overtaken {
+                    c.send("A", &Outgoing::new(None, 100));
+                }
+                m.expect("A runs")
+            });
+            assert_eq!(fate(&mut c, "B", m), expected);
+        }
+    }
+}
+
+#[test]
+fn an_rpc_that_the_provider_did_not_run_is_not_answered_with_in_state() {
+    for overtaken in [false, true] {
+        let (mut c, ()) = provider_sends(plan(), |c| {
+            c.call("A", Some(&["B", "C"]), Wait::All, 10 * SECOND);
+            c.run_for(ms(10));
+            if overtaken {
+                c.send("A", &Outgoing::new(None, 100));
+            }
+        });
+        c.run_for(5 * SECOND);
+        let status = c.history().facts.iter().find_map(|f| match &f.what {
+            What::CallEnded(_, SendResult::Called(outcome)) => Some(&outcome.rows[0].status),
+            _ => None,
+        });
+        match overtaken {
+            true => assert_eq!(status, Some(&Status::Failed(Failure::MissingFromState))),
+            false => assert!(matches!(status, Some(Status::Answered(_))), "{status:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_multicast_from_before_the_provider_joined_is_delivered_or_reported() {
+    for (overtaken, expected) in [(false, DELIVERED), (true, REPORTED)] {
+        let mut c = cluster(2, &["A", "B"], Link::lan());
+        // B holds back multicasts until A refuses, and then asks C.
+        c.provide_state("A", Provision::Refuses);
+        c.appetite("A", Appetite::Nothing);
+        c.fetch_state("B", None, 30 * SECOND);
+        c.run_for(ms(100));
+        let m = c.send("A", &awaited(100)).expect("A runs");
+        c.run_for(ms(100));
+        c.start("C");
+        assert!(c.run_until(10 * SECOND, |c| c.view("C").is_some()));
+        c.run_for(ms(100));
+        if overtaken {
+            c.send("A", &Outgoing::new(None, 100));
+        }
+        c.run_for(ms(100));
+        c.appetite("A", Appetite::Everything);
+        assert_eq!(fate(&mut c, "B", m), expected);
+    }
 }

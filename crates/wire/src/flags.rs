@@ -45,6 +45,8 @@ bitflags! {
         const IN_STATE = 8;
         /// Of no use in another view: does not wait for credit beyond the next one.
         const IN_THIS_VIEW = 16;
+        /// The state that its receiver was given lacks it, and contains later messages of its sender.
+        const MISSING_FROM_STATE = 32;
         /// Protocol traffic that never waits for room in a send window. The sending protocol bounds
         /// its volume.
         const CONTROL = 128;

@@ -43,6 +43,7 @@ const NO_SUCH_METHOD: u8 = 1;
 const OVERLOADED: u8 = 2;
 const UNREADABLE: u8 = 3;
 const IN_STATE: u8 = 4;
+const MISSING_FROM_STATE: u8 = 5;
 
 /// The payload of a request; what is in `ask` decides with `form` whether that is possible, which is
 /// asked before.
@@ -185,6 +186,7 @@ fn ours_of_failure(failure: &Failure) -> Vec<u8> {
         Failure::Overloaded => out.u8(OVERLOADED),
         Failure::Unreadable => out.u8(UNREADABLE),
         Failure::InState => out.u8(IN_STATE),
+        Failure::MissingFromState => out.u8(MISSING_FROM_STATE),
     }
     out
 }
@@ -204,6 +206,10 @@ fn exception(answer: &CallAnswer) -> Value {
         CallAnswer::Failed(Failure::InState) => (
             JavaException::Runtime,
             "not carried out here: the state that this member was given contains what it did",
+        ),
+        CallAnswer::Failed(Failure::MissingFromState) => (
+            JavaException::Runtime,
+            "not carried out here: the state that this member fetched lacks the call",
         ),
         CallAnswer::NoSuchMethod | CallAnswer::Done(_) => {
             (JavaException::NoSuchMethod, "there is no handler of this name here")
@@ -272,6 +278,7 @@ fn read_failure(bytes: &Bytes) -> Option<CallAnswer> {
         OVERLOADED => CallAnswer::Failed(Failure::Overloaded),
         UNREADABLE => CallAnswer::Failed(Failure::Unreadable),
         IN_STATE => CallAnswer::Failed(Failure::InState),
+        MISSING_FROM_STATE => CallAnswer::Failed(Failure::MissingFromState),
         _ => return None,
     };
     r.finish("failure").ok()?;

@@ -179,6 +179,9 @@ pub enum Failure {
     /// It was not carried out there, but the state that the member has just been given by another one
     /// contains what the call did.
     InState,
+    /// It was not carried out there. The state that the member has just fetched lacks the call and
+    /// contains later messages of the caller.
+    MissingFromState,
 }
 
 /// What is answered to a request.

@@ -86,8 +86,11 @@ impl Serving {
             self.counters.unreadable += 1;
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
-        if m.hints.contains(Hints::IN_STATE) && !crate::map::is_comparison(&ask) {
-            return caller.answer(CallAnswer::Failed(Failure::InState), cx);
+        let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
+        if m.hints.intersects(replaced) && !crate::map::is_comparison(&ask) {
+            let included = m.hints.contains(Hints::IN_STATE);
+            let failure = if included { Failure::InState } else { Failure::MissingFromState };
+            return caller.answer(CallAnswer::Failed(failure), cx);
         }
         let bytes = m.length() as u64;
         let fits = self.running.is_empty() || self.running_bytes + bytes <= MAX_RUNNING_BYTES;
@@ -174,8 +177,8 @@ impl Caller {
         if forms::is_serialized(&answer, form, &body) {
             flags |= Flags::SERIALIZED;
         }
-        // An answer never waits for credit (DECISIONS 16): those of a caller are bounded by its own
-        // calls, and whoever waits for an answer may be what holds the credit back.
+        // An answer never waits for credit (decision 053): a caller's pending calls bound the
+        // answers to it, and a caller that waits for one may be withholding the credit.
         let m = message(member, kind, id, body).with_flags(flags).into_control();
         if let Some(limit) = size::exceeded(&m, cx) {
             return self.fail(format!("the result is over the limit of {limit} bytes"), cx);

@@ -267,6 +267,9 @@ impl Member {
                 report::not_synchronous(&self.shared, view);
                 self.items.push(Item::NotSynchronous { view: view.into() });
             }
+            AppEvent::MissingFromState { from, count } => {
+                self.items.push(Item::MessagesDropped { from: Address(from), count });
+            }
             AppEvent::NotUniform => self.items.push(Item::NotUniform),
             AppEvent::Suspected(s) => {
                 report::suspected(&self.shared, &s);

@@ -69,7 +69,7 @@ impl States {
         let put_together = self.whole.remove(&op);
         let item = match &result {
             Ok(Some(f)) => {
-                let cut = shared.cuts.add(&f.contains);
+                let cut = shared.cuts.add(f.contains.clone());
                 let in_one_message = matches!(shared.form, Form::Whole);
                 let whole = in_one_message.then(|| f.state.clone().unwrap_or_default());
                 Some(Item::State { cut, bytes: put_together.or(whole) })

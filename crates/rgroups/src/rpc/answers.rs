@@ -99,6 +99,10 @@ pub enum RpcError {
     /// given by another one. It did not carry it out, and has no answer.
     #[error("{0} has what the call did with the state that it was given")]
     InState(Address),
+    /// The member did not carry out the call. It has just fetched a state that lacks the call and
+    /// contains later messages of the caller.
+    #[error("{0} fetched a state that lacks the call, and did not carry it out")]
+    MissingFromState(Address),
     /// The answer is not of the type that was asked for.
     #[error("cannot read the answer of {from}: {why}")]
     Decode {
@@ -133,6 +137,7 @@ impl Diagnose for RpcError {
             RpcError::NotAwaited(_) => "RG0810",
             RpcError::InState(_) => "RG0811",
             RpcError::Rejected(_) => "RG0812",
+            RpcError::MissingFromState(_) => "RG0813",
         }
     }
 
@@ -153,6 +158,7 @@ impl Diagnose for RpcError {
             | RpcError::Overloaded(_)
             | RpcError::Unreadable(_)
             | RpcError::InState(_)
+            | RpcError::MissingFromState(_)
             | RpcError::Decode { .. }
             | RpcError::Rejected(_)
             | RpcError::NotAwaited(_) => None,
@@ -258,6 +264,7 @@ fn outcome<T>(
         Status::Failed(Failure::Overloaded) => RpcError::Overloaded(from),
         Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
         Status::Failed(Failure::InState) => RpcError::InState(from),
+        Status::Failed(Failure::MissingFromState) => RpcError::MissingFromState(from),
         Status::NoSuchMethod => RpcError::NoSuchMethod { from, method: method.to_owned() },
         Status::Rejected => RpcError::Rejected(from),
         Status::Left => RpcError::Left(from),

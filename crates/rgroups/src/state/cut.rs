@@ -1,26 +1,22 @@
 //! What a fetched state contains.
 
 use rgroups_core::Uuid;
-use std::collections::HashMap;
+use rgroups_core::protocols::state::{Contents, Inclusion};
 
 /// What a fetched state contains: the reader of events leaves it out.
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) number: u64,
-    upto: HashMap<Uuid, i64>,
+    contents: Contents,
 }
 
 impl Cut {
-    pub(crate) fn new(number: u64, contains: &[(Uuid, i64)]) -> Self {
-        Self { number, upto: contains.iter().copied().collect() }
+    pub(crate) fn new(number: u64, contents: Contents) -> Self {
+        Self { number, contents }
     }
 
-    pub(crate) fn contains(&self, from: Uuid, m: &rgroups_core::Message) -> bool {
-        m.numbered(from).is_some_and(|(of, n)| self.contains_number(of, n))
-    }
-
-    /// As [`Cut::contains`], of the multicast with this number.
-    pub(crate) fn contains_number(&self, from: Uuid, number: i64) -> bool {
-        self.upto.get(&from).is_some_and(|upto| number <= *upto)
+    /// How a multicast, given as its stream and sequence number, relates to the state.
+    pub(crate) fn inclusion(&self, (stream, seqno): (Uuid, i64)) -> Inclusion {
+        self.contents.inclusion(stream, seqno)
     }
 }

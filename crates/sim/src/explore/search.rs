@@ -246,6 +246,7 @@ fn conditions() -> Conditions {
         flow_control: false,
         ordered: false,
         states: false,
+        state_padding: 0,
         windows: None,
         bounds: None,
     }

@@ -202,7 +202,9 @@ fn no_gap(h: &History, course: &Course, promises: &Promises<'_>) -> Vec<Violatio
                 && promises.accepted.get(m).is_some_and(|at| {
                     let limit = separated.then_some(Limit::SeparatedMembers);
                     let limit = limit.or_else(|| promises.limit(*m, course.life, *at, d.at));
-                    let covered = promises.transfers.covers(course.life, *m, d.at);
+                    let seen = promises.transfers.seen_at(course.life, d.at);
+                    let limit = limit.or(promises.transfers.limit(course.life, *m, seen));
+                    let covered = promises.transfers.covers(course.life, *m, seen);
                     !covered && tally::violates("C3", false, limit)
                 })
         });

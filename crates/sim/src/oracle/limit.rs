@@ -82,10 +82,12 @@ limits! {
     CreditDrift = "credit-drift",
     /// Faults cause retransmissions and requests that turn out to be unnecessary.
     RedundantRetransmissions = "redundant-retransmissions",
-    /// The receiver took the state of a provider that never had the message.
+    /// The receiver took the state of a provider that never had the message, and reported the loss.
     IncompleteProvider = "incomplete-state-provider",
     /// The member was waiting for a state, which holds back its multicasts and views.
     HeldBackByState = "delivery-during-a-state-transfer",
+    /// With `minority="leave"`, the member closed its channel outside the primary view.
+    LeavingMinority = "leaving-a-minority",
     /// Half or more of the last primary view crashed.
     LostMajority = "lost-majority",
     /// A quorum of restarted processes founded a new chain of primary views.

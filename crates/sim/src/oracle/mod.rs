@@ -97,6 +97,8 @@ pub struct Conditions {
     pub ordered: bool,
     /// Applications are given states, in place of what was multicast before.
     pub states: bool,
+    /// The bytes that every state has in addition to its list of messages.
+    pub state_padding: u64,
     /// The windows that bound what is on its way, in the stack that has them.
     pub windows: Option<Windows>,
     /// How long things may take; `None`: no promise has a time.
@@ -220,6 +222,7 @@ pub(crate) mod made {
             flow_control: true,
             ordered: false,
             states: false,
+            state_padding: 0,
             windows: None,
             bounds: Some(Bounds {
                 one_way: Duration::from_millis(1),

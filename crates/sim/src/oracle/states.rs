@@ -34,7 +34,27 @@ pub fn check(h: &History) -> Vec<Violation> {
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
     found.extend(last.values().filter_map(|f| gap(h, f)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
+    found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches)));
     found
+}
+
+/// I2: a member reports messages as missing from its state only if the state lacks that many of
+/// their sender. The history does not record which RPCs a state contains, so each counts as lacking.
+fn needless_report(h: &History, position: usize, fetches: &[Fetch<'_>]) -> Option<Violation> {
+    let fact = &h.facts[position];
+    let What::Trace(Trace::MissingFromState { from, count }) = fact.what else { return None };
+    let (life, sender) = (fact.life?, h.life_of(from)?);
+    let own = fetches.iter().filter(|f| f.by == life && f.began < position);
+    let states: Vec<&[MessageId]> = own.filter_map(|f| f.taken).collect();
+    let is_lacking = |(_, f): &(usize, &Fact)| match f.what {
+        What::Sent(m) => h.message(m).to.is_none() && states.iter().any(|s| !s.contains(&m)),
+        What::Calls(_) => !states.is_empty(),
+        _ => false,
+    };
+    let lacking = h.facts_of(sender).take_while(|(i, _)| *i < position).filter(is_lacking).count();
+    let text =
+        || format!("reports at {} that its state lacks messages of {}", fact.at, h.name(sender));
+    tally::violates("I2", lacking as u64 >= count, None).then(|| by(h, "I2", life, &text()))
 }
 
 /// I3: of a state in parts no more waits for the application than the window allows. (That views and
@@ -255,6 +275,12 @@ mod tests {
     #[test]
     fn what_is_in_the_state_and_delivered_breaks_i2() {
         assert_eq!(names(&given(|m| vec![m], |h, m| deliver(h, B, m))), ["I2"]);
+    }
+
+    #[test]
+    fn a_report_of_a_message_that_the_state_contains_breaks_i2() {
+        let report = What::Trace(Trace::MissingFromState { from: id(A), count: 1 });
+        assert_eq!(names(&given(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
     }
 
     /// A delivers one more message than B is given.

@@ -264,9 +264,8 @@ fn is_true(h: &History, call: &Call<'_>, p: &Progress) -> Option<Violation> {
         }
     };
     let limit = |m: Uuid| {
-        let life = h.life_of(m)?;
-        let held = call.level == SyncLevel::OnContiguous
-            && p.transfers.is_fetching(life, call.from..call.to);
+        let life = h.life_of(m).filter(|_| call.level == SyncLevel::OnContiguous)?;
+        let held = p.transfers.is_fetching(life, call.from..call.to);
         held.then_some(Limit::HeldBackByState).or(p.transfers.limit(life, call.message, call.to))
     };
     let liar =

@@ -227,11 +227,10 @@ fn difference(
             last_without.is_some_and(|i| since_sent[i + 1..].iter().all(|v| !v.is_merge()))
         };
         let fragmented = message.size as u64 > c.frag_size;
-        // The state of a sender that wants no copy does not contain the message.
         let incomplete_state = transfers.limit(lacks.life, *m, usize::MAX);
         Ok(if a.told || b.told {
             Some(Limit::UnsynchronizedView)
-        } else if !message.loopback && incomplete_state.is_some() {
+        } else if incomplete_state.is_some() {
             incomplete_state
         } else if fragmented && (sent_before_join || joined_midway()) {
             Some(Limit::SentBeforeJoin)

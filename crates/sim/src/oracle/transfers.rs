@@ -8,7 +8,7 @@ use super::Limit;
 use crate::cluster::StateEnded;
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, What};
-use rgroups_core::{OpId, Trace, View, ViewId};
+use rgroups_core::{OpId, Trace, Uuid, View, ViewId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,13 +21,19 @@ pub(super) struct Transfers {
     fetches: Vec<(Life, Range<usize>)>,
     /// The first state of a member that contained a message.
     covered: BTreeMap<(Life, MessageId), usize>,
-    /// The first state of a member whose provider had missed a message.
+    /// Where a member reported the loss of a message that the provider of its state had missed.
     missed: BTreeMap<(Life, MessageId), usize>,
+    /// Where a member reported that its state lacks messages of a sender.
+    reports: Vec<(Life, Uuid, usize)>,
 }
 
 impl Transfers {
     pub(super) fn of(h: &History) -> Self {
-        let mut transfers = Self::default();
+        let reports = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
+            What::Trace(Trace::MissingFromState { from, .. }) => Some((f.life?, from, i)),
+            _ => None,
+        });
+        let mut transfers = Self { reports: reports.collect(), ..Self::default() };
         let mut open: BTreeMap<(Life, OpId), usize> = BTreeMap::new();
         let mut state: &[MessageId] = &[];
         for (i, f) in h.facts.iter().enumerate() {
@@ -45,10 +51,14 @@ impl Transfers {
                     transfers.fetches.push((life, began..i));
                     if let StateEnded::Given(provider, _) = end
                         && let Some(provider) = h.life_of(*provider)
+                        && !transfers.reports.is_empty()
                     {
                         for m in missed_by(h, provider, state, cut(h, life, provider, began..i)..i)
                         {
-                            transfers.missed.entry((life, m)).or_insert(i);
+                            let sender = h.id(h.message(m).sender);
+                            if let Some(at) = transfers.report(life, sender, began) {
+                                transfers.missed.entry((life, m)).or_insert(at);
+                            }
                         }
                     }
                 }
@@ -69,12 +79,25 @@ impl Transfers {
         self.covered_at(life, m).is_some_and(|at| at < end)
     }
 
-    /// The limit that applies if `life` took, before `end`, the state of a provider that missed `m`.
+    /// Where `life` first reported, after position `start`, that its state lacks messages of `sender`.
+    pub(super) fn report(&self, life: Life, sender: Uuid, start: usize) -> Option<usize> {
+        let mut reports = self.reports.iter();
+        reports.find(|(l, from, at)| (*l, *from) == (life, sender) && *at > start).map(|r| r.2)
+    }
+
+    /// Where the application of `life` saw a multicast that [`in_stack_order`] has put at `position`:
+    /// if it was held back, only after the state.
+    pub(super) fn seen_at(&self, life: Life, position: usize) -> usize {
+        self.fetches_of(life).find(|f| f.contains(&position)).map_or(position, |f| f.end)
+    }
+
+    /// The limit that applies if `life` took the state of a provider that missed `m`, and reported
+    /// a loss before `end`.
     pub(super) fn limit(&self, life: Life, m: MessageId, end: usize) -> Option<Limit> {
         self.missed.get(&(life, m)).filter(|at| **at < end).map(|_| Limit::IncompleteProvider)
     }
 
-    /// Whether a state ever took the place of `m` at `life`, with or without containing it.
+    /// Whether a state ever took the place of `m` at `life`: it contains `m`, or the loss was reported.
     pub(super) fn replaces(&self, life: Life, m: MessageId) -> bool {
         self.covered.contains_key(&(life, m)) || self.missed.contains_key(&(life, m))
     }
@@ -180,13 +203,16 @@ mod tests {
     use super::*;
 
     /// B takes the state of C while a multicast of A is in flight; the run comes to rest.
-    fn judged(in_state: bool, provider_delivers: bool) -> Vec<&'static str> {
+    fn judged(in_state: bool, provider_delivers: bool, reported: bool) -> Vec<&'static str> {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
         push(&mut h, B, What::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
         push(&mut h, B, What::StateTaken(in_state.then_some(m).into_iter().collect()));
         push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Given(id(C), 0)));
+        if reported {
+            push(&mut h, B, What::Trace(Trace::MissingFromState { from: id(A), count: 1 }));
+        }
         match provider_delivers {
             true => deliver(&mut h, C, m),
             false => push(&mut h, C, What::Died { power_off: false }),
@@ -197,13 +223,15 @@ mod tests {
 
     #[test]
     fn a_multicast_is_delivered_through_a_state_only_if_the_state_contains_it() {
-        assert_eq!(judged(true, true), [""; 0]);
-        assert_eq!(judged(false, true), ["C7"]);
+        assert_eq!(judged(true, true, false), [""; 0]);
+        assert_eq!(judged(false, true, false), ["C7"]);
+        assert_eq!(judged(false, true, true), ["C7"]);
     }
 
     #[test]
-    fn a_state_may_lack_what_its_provider_never_had() {
-        assert_eq!(judged(false, false), [""; 0]);
+    fn a_state_may_lack_what_its_provider_never_had_only_if_that_is_reported() {
+        assert_eq!(judged(false, false, true), [""; 0]);
+        assert_eq!(judged(false, false, false), ["C7"]);
     }
 
     #[test]

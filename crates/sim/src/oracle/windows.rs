@@ -47,8 +47,9 @@ fn too_full(
         WindowKind::UnicastSend => true,
         WindowKind::UnicastReceive => false,
     };
-    // Streamed states and messages flagged NO_FC have bounds of their own.
-    let state = state_window.filter(|_| g.kind == WindowKind::UnicastSend).unwrap_or(0);
+    // A streamed state, a state in one message and messages flagged NO_FC have bounds of their own.
+    let state = state_window.unwrap_or(c.state_padding);
+    let state = if g.kind == WindowKind::UnicastSend { state } else { 0 };
     let no_fc = h.no_fc_bytes(if sends { h.id(life) } else { g.peer });
     let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
     // Receivers of unicasts have a limit of their own, far above.

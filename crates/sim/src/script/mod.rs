@@ -238,6 +238,7 @@ impl Stage {
             flow_control: true,
             ordered: false,
             states: false,
+            state_padding: 0,
             windows: None,
             // A script sets the times of the stack as it likes, and says itself what it expects when.
             bounds: None,

@@ -137,6 +137,7 @@ fn conditions(c: &Configuration) -> Conditions {
         flow_control: c.tuning.windows.is_none(),
         ordered: c.task.is_ordered(),
         states: c.task.states || c.task.maps,
+        state_padding: c.padding as u64,
         windows: c.tuning.windows.clone(),
         bounds: Some(bounds(c)),
     }

@@ -83,7 +83,13 @@ impl Frag2 {
             };
             self.fragments_received += 1;
             let original = if own { self.own.get(&f.id) } else { None };
-            match self.assembler.add(src, class, f, m, original, &mut settled) {
+            // A message has the sequence number of its last fragment.
+            let last = m.numbered(src).filter(|_| f.frag.checked_add(1) == Some(f.total));
+            let outcome = self.assembler.add(src, class, f, m, original, &mut settled);
+            if let Some((of, seqno)) = last.filter(|_| !matches!(outcome, Outcome::Complete(_))) {
+                cx.raise(Dir::Up, Event::skipped(of, seqno));
+            }
+            match outcome {
                 Outcome::Absorbed => {}
                 Outcome::Refused(why) => cx.drop_from_peer(why, Some(src)),
                 Outcome::Complete(whole) => {

@@ -355,9 +355,14 @@ impl Sequencer {
                 return settle(src, receipt, cx);
             }
         };
+        let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
         if !self.is_news(sender, seqno, flush_ack, is_partial(&m), cx) {
             if let Some(ordered) = ordered {
                 self.report_if_tail(sender, ordered, cx);
+                // Anything else that is not news has been delivered before.
+                if unwanted || !cx.is_member(sender) {
+                    cx.raise(Dir::Up, Event::skipped(src, ordered.number));
+                }
             }
             return settle(src, receipt, cx);
         }

@@ -188,6 +188,12 @@ impl Own {
         }
     }
 
+    /// Whether the message `seqno` is awaited and was sent without loopback.
+    pub(super) fn is_unwanted(&self, seqno: i64) -> bool {
+        let sent = self.messages.iter().find(|s| s.seqno >= seqno).filter(|s| s.seqno == seqno);
+        sent.is_some_and(|s| s.message.hints.contains(Hints::DONT_LOOPBACK))
+    }
+
     /// Number `seqno` has come back from the sequencer.
     fn returned(&mut self, seqno: i64, acknowledged: bool, threshold: u32) -> Returned {
         let mut out = Returned::default();

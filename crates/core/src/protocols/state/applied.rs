@@ -36,6 +36,11 @@ impl Applied {
         self.senders.iter().map(|(m, s)| (*m, pair(s))).collect()
     }
 
+    /// Whether the application has this message of `sender`, or a later one.
+    pub(super) fn has(&self, sender: Uuid, own: i64) -> bool {
+        self.senders.get(&sender).is_some_and(|s| own <= s.highest)
+    }
+
     /// The application gets the messages from `first` to `last`, unless it has the first: then `false`.
     pub(super) fn advance(&mut self, sender: Uuid, first: i64, last: i64) -> bool {
         if !tag::is_rgroups(sender) {

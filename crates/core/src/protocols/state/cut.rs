@@ -3,11 +3,12 @@
 //! The digest names one number for each sender, so a cut is exact only at a moment at which one number
 //! says what was delivered, and at which the asking member can have everything behind it.
 
+use super::contents::Contents;
 use super::dialect::{Dialect, Said};
 use super::held::Contained;
 use super::own_digest;
 use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
-use crate::wire::{Body, Header, ProtId, SeqnoPair};
+use crate::wire::{self, Body, Header, ProtId, SeqnoPair};
 use crate::{Answer, Cx, Digest, Message, Query, Uuid, tag};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -25,6 +26,8 @@ pub(super) struct Cut {
     pub(super) digest: Digest,
     /// In total order, by the senders' own numbers too ([`super::applied`]).
     pub(super) applied: Digest,
+    /// What the provider's application received. Without it, `digest` is taken to be exact.
+    pub(super) contents: Option<Contents>,
 }
 
 impl Cut {
@@ -34,7 +37,11 @@ impl Cut {
             Some(Header::StateTransfer(h)) => Digest::from_wire(h.digest.as_ref()?)?,
             _ => Digest::default(),
         };
-        Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied })
+        let contents = match m.headers.get(ProtId::NAKACK3) {
+            Some(Header::StateTransfer(h)) => Some(Contents::from_wire(h.digest.as_ref()?)?),
+            _ => None,
+        };
+        Some(Self { digest: Digest::from_wire(header.digest.as_ref()?)?, applied, contents })
     }
 
     /// The answer that says it.
@@ -46,13 +53,23 @@ impl Cut {
         body: Body,
     ) -> Message {
         let mut m = dialect.message(to, StreamingKind::Response, Some(&self.digest), socket, body);
-        if tag::is_rgroups(to) && !self.applied.is_empty() {
-            let (kind, digest) = (StateTransferKind::Response, Some(self.applied.to_wire()));
-            let header = Header::StateTransfer(Box::new(StateTransferHeader { kind, digest }));
-            m.headers.put(ProtId::SEQUENCER2, header);
+        if !tag::is_rgroups(to) {
+            return m;
+        }
+        if !self.applied.is_empty() {
+            m.headers.put(ProtId::SEQUENCER2, extension(self.applied.to_wire()));
+        }
+        if let Some(contents) = &self.contents {
+            m.headers.put(ProtId::NAKACK3, extension(contents.to_wire()));
         }
         m
     }
+}
+
+/// An additional header of a response (docs/wire-extensions.md).
+fn extension(digest: wire::Digest) -> Header {
+    let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
+    Header::StateTransfer(Box::new(header))
 }
 
 /// What this member has delivered, at the end of a turn.
@@ -65,6 +82,8 @@ pub(super) struct History {
     half: BTreeSet<(Uuid, i64)>,
     /// Something was delivered out of band that `delivered` does not cover.
     ahead: bool,
+    /// `delivered` covers multicasts that a lower layer holds until the next view.
+    held_for_view: bool,
 }
 
 /// Why this is no moment for a cut.
@@ -75,6 +94,8 @@ pub(super) enum Obstacle {
     Torn(Uuid),
     /// The state has a message that no digest can name, so the asking member would get it twice.
     Ahead,
+    /// The digest covers messages that the application gets only after the next view.
+    HeldForView,
     /// Worth waiting for, but no reason to refuse.
     Passing,
 }
@@ -91,7 +112,10 @@ impl History {
         };
         let ahead =
             matches!(cx.ask_below(&Query::DeliveredAhead), Some(Answer::DeliveredAhead(true)));
-        Self { delivered: own_digest(cx), former, half, ahead }
+        let is_held =
+            |m: &Uuid| matches!(cx.ask_below(&Query::HeldForView(*m)), Some(Answer::Held(true)));
+        let held_for_view = cx.group().members().iter().any(is_held);
+        Self { delivered: own_digest(cx), former, half, ahead, held_for_view }
     }
 
     /// What is in the way of a cut for `requester`, which had `wanted` when it asked.
@@ -102,6 +126,9 @@ impl History {
         contained: &Contained,
         cx: &Cx<'_>,
     ) -> Option<Obstacle> {
+        if self.held_for_view {
+            return Some(Obstacle::HeldForView);
+        }
         if !tag::is_rgroups(requester) {
             // It cannot say what it had, and drops the beginnings of messages that are cut in two.
             return (self.ahead || !self.half.is_empty()).then_some(Obstacle::Passing);

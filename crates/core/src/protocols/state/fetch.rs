@@ -10,6 +10,7 @@
 //! anew, because the state of another member has another cut.
 
 use super::applied::Applied;
+use super::contents::Contents;
 use super::cut::Cut;
 use super::dialect::{Dialect, Said};
 use super::held::{Held, Item};
@@ -17,9 +18,10 @@ use super::incoming::Incoming;
 use super::{FETCH, StateTransfer, own_digest};
 use crate::app::{FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome};
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception, Flags, Reader};
+use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
 use crate::{
-    Batch, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid, View, tag,
+    AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid,
+    View, tag,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -164,13 +166,23 @@ impl StateTransfer {
             call,
             until,
             lasts,
-            had: own_digest(cx),
+            had: self.highest_delivered(cx),
             view: cx.group().view.clone(),
             step: Step::Pausing { again: None, until: cx.now },
             tried: Vec::new(),
             held: Held::default(),
         });
         cx.arm(FETCH, cx.now);
+    }
+
+    /// The digest, raised to cover messages that overtook others. They are not delivered again, so
+    /// the state must contain them.
+    fn highest_delivered(&self, cx: &Cx<'_>) -> Digest {
+        let raise = |(m, pair): (Uuid, SeqnoPair)| {
+            let delivered = pair.delivered.max(self.contained.contents.highest(m));
+            (m, SeqnoPair { delivered, received: pair.received.max(delivered) })
+        };
+        own_digest(cx).iter().map(raise).collect()
     }
 
     /// Asks whoever comes next, if anybody does.
@@ -270,7 +282,7 @@ impl StateTransfer {
     pub(super) fn fetched(
         &mut self,
         src: Uuid,
-        Cut { digest, applied }: &Cut,
+        Cut { digest, applied, contents }: &Cut,
         state: Option<bytes::Bytes>,
         cx: &mut Cx<'_>,
     ) {
@@ -278,11 +290,14 @@ impl StateTransfer {
         cx.disarm(FETCH);
         self.counters.states_received += 1;
         cx.trace(|| Trace::State { what: "received", with: src });
-        let contains: Vec<(Uuid, i64)> = digest.iter().map(|(m, p)| (m, p.delivered)).collect();
-        // Of who has left since, a provider of JGroups says nothing: its state contains all that came.
-        let untold = |m: Uuid| a.had.get(m).is_some() && digest.get(m).is_none();
-        let left = a.held.highest().into_iter().filter(|(m, _)| untold(*m) && !cx.is_member(*m));
-        self.contained.set(contains.iter().copied().chain(left));
+        let contains = contents.clone().unwrap_or_else(|| {
+            // Of who has left since, a provider of JGroups says nothing: its state contains all that came.
+            let untold = |m: Uuid| a.had.get(m).is_some() && digest.get(m).is_none();
+            let left =
+                a.held.highest().into_iter().filter(|(m, _)| untold(*m) && !cx.is_member(*m));
+            Contents::up_to(digest.iter().map(|(m, p)| (m, p.delivered)).chain(left))
+        });
+        self.contained.set(contains.clone());
         self.contained.applied = Applied::of(applied);
         let fetched = FetchedState { provider: src, state, contains };
         cx.answer_fetch(a.call.op, Ok(Some(fetched)));
@@ -422,9 +437,15 @@ impl StateTransfer {
 
     /// What the state contains is not told again.
     fn leave_out(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        for owed in self.contained.leave_out(batch) {
+        let left_out = self.contained.leave_out(batch);
+        for owed in left_out.owed {
             self.counters.left_out += 1;
             cx.settle(owed);
+        }
+        if left_out.missing > 0 {
+            let (from, count) = (batch.src, left_out.missing);
+            cx.trace(|| Trace::MissingFromState { from, count });
+            cx.tell(AppEvent::MissingFromState { from, count });
         }
     }
 

@@ -1,9 +1,10 @@
 //! What waits above the network for a state: multicasts and views, in order.
 
 use super::applied::Applied;
+use super::contents::{Contents, Inclusion};
 use crate::wire::Hints;
 use crate::wire::SeqnoPair;
-use crate::{Batch, Consumed, Digest, Pool, Uuid, View};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -83,13 +84,30 @@ pub(super) struct Contained {
     /// Of whom something came that is not contained.
     passed: Vec<Uuid>,
     pub(super) applied: Applied,
+    /// What the application has now: its last state, and what was delivered since.
+    pub(super) contents: Contents,
+}
+
+/// The messages of a batch that are not delivered because of a state.
+#[derive(Debug, Default)]
+pub(super) struct LeftOut {
+    pub(super) owed: Vec<Consumed>,
+    /// How many of them are [`Inclusion::Missing`].
+    pub(super) missing: u64,
 }
 
 impl Contained {
     /// A new state contains this.
-    pub(super) fn set(&mut self, upto: impl Iterator<Item = (Uuid, i64)>) {
+    pub(super) fn set(&mut self, state: Contents) {
         self.passed.clear();
-        self.upto = upto.collect();
+        self.upto = state.senders().collect();
+        self.contents.replace(state);
+    }
+
+    /// See [`Event::Skipped`](crate::Event::Skipped). The last state may contain some of them.
+    pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
+        let in_state = self.upto.get(&of).copied().unwrap_or(0);
+        self.contents.skip(of, after.max(in_state), last);
     }
 
     pub(super) fn clear(&mut self) {
@@ -114,33 +132,57 @@ impl Contained {
         self.upto.contains_key(&src)
     }
 
-    /// Removes from `batch` what the state contains; what its consumption owes. Requests are marked
-    /// instead: their callers wait for an answer.
-    pub(super) fn leave_out(&mut self, batch: &mut Batch) -> Vec<Consumed> {
+    /// Removes from `batch` what the state contains, and what can no longer be delivered in order.
+    /// Requests are marked instead: their callers wait for an answer.
+    pub(super) fn leave_out(&mut self, batch: &mut Batch) -> LeftOut {
         let (src, oob) = (batch.src, batch.oob);
-        let mut owed = Vec::new();
-        if self.upto.is_empty() && batch.messages().iter().all(|m| m.ordered.is_none()) {
-            return owed;
+        let mut left_out = LeftOut::default();
+        if !oob && self.upto.is_empty() && batch.messages().iter().all(|m| m.ordered.is_none()) {
+            if let Some((of, n)) = batch.messages().iter().filter_map(|m| m.numbered(src)).max() {
+                self.contents.add(of, n);
+            }
+            return left_out;
         }
-        let passed = &mut self.passed;
         batch.retain(|m| {
-            let Some((of, n)) = m.numbered(src) else { return true };
-            let upto = self.upto.get(&of);
-            let again =
-                m.ordered.as_ref().is_some_and(|o| !self.applied.advance(src, o.own, o.own));
-            let contained = again || upto.is_some_and(|upto| n <= *upto);
-            if contained && crate::rpc::calls::is_request(m) {
-                m.hints |= Hints::IN_STATE;
+            let (hint, disposition) = match self.receive(src, oob, m) {
+                Inclusion::Later => return true,
+                Inclusion::Included => (Hints::IN_STATE, Disposition::Handled),
+                Inclusion::Missing => {
+                    left_out.missing += 1;
+                    (Hints::MISSING_FROM_STATE, Disposition::Failed)
+                }
+            };
+            if crate::rpc::calls::is_request(m) {
+                m.hints |= hint;
                 return true;
             }
-            match contained {
-                true => owed.push(Consumed::one(src, m.receipt)),
-                false if upto.is_some() && !oob && passed.last() != Some(&of) => passed.push(of),
-                false => {}
-            }
-            !contained
+            left_out.owed.push(Consumed { disposition, ..Consumed::one(src, m.receipt) });
+            false
         });
-        owed
+        left_out
+    }
+
+    /// Classifies a multicast of `src`, and records it if it is to be delivered.
+    fn receive(&mut self, src: Uuid, oob: bool, m: &Message) -> Inclusion {
+        let Some((of, n)) = m.numbered(src) else { return Inclusion::Later };
+        let upto = self.upto.get(&of).copied();
+        let own = m.ordered.as_ref().map(|o| o.own);
+        let overtaken =
+            upto.is_some_and(|upto| n <= upto) || own.is_some_and(|n| self.applied.has(src, n));
+        if overtaken && self.contents.is_skipped(of, n) {
+            return Inclusion::Missing;
+        }
+        if let Some(own) = own {
+            self.applied.advance(src, own, own);
+        }
+        if overtaken {
+            return Inclusion::Included;
+        }
+        self.contents.add(of, n);
+        if upto.is_some() && !oob && self.passed.last() != Some(&of) {
+            self.passed.push(of);
+        }
+        Inclusion::Later
     }
 
     /// The end of a turn. Ordered messages come in order: once one has come that is not contained, no

@@ -15,6 +15,7 @@
 
 mod applied;
 mod config;
+mod contents;
 mod cut;
 mod dialect;
 mod fetch;
@@ -26,6 +27,7 @@ mod room;
 mod serve;
 
 pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
+pub use self::contents::{Contents, Inclusion};
 
 use self::dialect::Dialect;
 use self::fetch::Fetch;
@@ -194,7 +196,13 @@ impl Protocol for StateTransfer {
             && row
                 .own_span()
                 .is_none_or(|(first, last)| self.contained.applied.advance(row.src, first, last));
-        if passes { RowFlow::Pass } else { RowFlow::Apart }
+        if !passes {
+            return RowFlow::Apart;
+        }
+        if let Some((_, _, last)) = row.span() {
+            self.contained.contents.add(row.numbered_by(), last);
+        }
+        RowFlow::Pass
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -216,7 +224,12 @@ impl Protocol for StateTransfer {
                 self.close(cx);
                 Flow::Pass
             }
+            (Dir::Up, Event::Skipped { of, after, last }) => {
+                self.contained.skip(*of, *after, *last);
+                Flow::Stop
+            }
             (Dir::Up, Event::View(view)) => {
+                self.contained.contents.enter(view);
                 self.contained.applied.enter(view);
                 self.unfinished.retain(|m| view.contains(*m));
                 for gone in self.serving.gone(view) {

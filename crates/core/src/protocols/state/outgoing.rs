@@ -93,7 +93,7 @@ impl StateTransfer {
         let Some(Step::Asked { request, cut }) = self.serving.open.remove(&to) else { return };
         #[cfg(feature = "mutants")]
         let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
-            true => super::cut::Cut { digest: super::own_digest(cx), ..cut },
+            true => super::cut::Cut { digest: super::own_digest(cx), contents: None, ..cut },
             false => cut,
         };
         let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);

@@ -33,6 +33,10 @@ const UNSTABLE: Duration = Duration::from_secs(10);
 /// The same, from the moment when the state has left: until it has arrived.
 const UNSTABLE_AFTER: Duration = Duration::from_secs(1);
 
+/// A state in one message is control traffic up to this size, the default of `STATE.window`. Data
+/// queued ahead of it may not be consumed until the requester has the state (decision 064).
+const MAX_EXEMPT: usize = 2_000_000;
+
 /// Who is being served.
 #[derive(Debug, Default)]
 pub(super) struct Serving {
@@ -139,6 +143,10 @@ impl StateTransfer {
                     refused.push((*requester, why.into()));
                     continue;
                 }
+                Some(Obstacle::HeldForView) => {
+                    refused.push((*requester, "it holds multicasts for a pending view".into()));
+                    continue;
+                }
                 Some(Obstacle::Passing) | None => {}
             }
             if places == 0 {
@@ -155,7 +163,8 @@ impl StateTransfer {
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.tell(AppEvent::StateRequested { request, by: *requester });
             let digest = self.contained.added_to(history.digest_for(*requester, wanted));
-            let cut = Cut { digest, applied: self.contained.applied.numbers() };
+            let contents = Some(self.contained.contents.capped(&digest));
+            let cut = Cut { digest, applied: self.contained.applied.numbers(), contents };
             *step = Step::Asked { request, cut };
         }
         for (requester, why) in refused {
@@ -253,12 +262,15 @@ impl StateTransfer {
         let Some(Step::Asked { request, cut }) = self.serving.open.remove(&a.to) else { return };
         #[cfg(feature = "mutants")]
         let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
-            true => Cut { digest: super::own_digest(cx), ..cut },
+            true => Cut { digest: super::own_digest(cx), contents: None, ..cut },
             false => cut,
         };
         let mut m = cut.answer(Dialect::Whole, a.to, None, Body::Bytes(state.cloned()));
         if let Some(why) = size::too_large(&m, cx) {
             return self.not_sent(a.to, token, why, cx);
+        }
+        if m.length() <= MAX_EXEMPT {
+            exempt(&mut m, a.to);
         }
         m.token = Some(cx.own_token_for(request, a.op));
         self.serving.sending.insert(request, (a.to, token));
@@ -328,9 +340,7 @@ impl StateTransfer {
         Exception::encode_nullable(Some(&exception), &mut body);
         let body = Body::Bytes(Some(body.freeze()));
         let mut m = self.settings.dialect.message(to, StreamingKind::Failure, None, None, body);
-        if self.settings.dialect == Dialect::Streamed {
-            exempt(&mut m, to);
-        }
+        exempt(&mut m, to);
         cx.send_down(m);
     }
 }

@@ -11,7 +11,7 @@ use crate::cluster::{Errand, has_taken_effect, number};
 use crate::connections::Life;
 use crate::history::{Given, History, MadeCall, Phase, What};
 use rgroups_core::protocols::primary::Minority;
-use rgroups_core::rpc::{Row, Status, Wait};
+use rgroups_core::rpc::{Failure, Row, Status, Wait};
 use rgroups_core::{Duration, OpId, Primacy, SendRefusal, SendResult, Time, Trace, Uuid, View};
 use rows::Ended;
 use std::collections::BTreeMap;
@@ -113,17 +113,16 @@ fn not_after_leaving(h: &History, c: &Course<'_>) -> Option<Violation> {
 /// J2: calls are refused to those who are no members any more, or not yet.
 fn refused(h: &History, c: &Course<'_>, result: &SendResult) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
+    let known = || h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
     let outside = || {
-        let mut known = h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
-        let mut member = false;
-        known.any(|(i, f)| {
-            member |= matches!(f.what, What::View(_)) && i < c.began;
-            let minority =
-                matches!(f.what, What::Trace(Trace::Primary { primacy: Primacy::No, .. }));
-            matches!(f.what, What::LeaveAsked | What::Rejoining(_))
-                || minority && h.primary.minority == Minority::Leave
-        }) || !member
+        known().any(|(_, f)| matches!(f.what, What::LeaveAsked | What::Rejoining(_)))
+            || !known().any(|(i, f)| matches!(f.what, What::View(_)) && i < c.began)
     };
+    let in_minority =
+        |what: &What| matches!(what, What::Trace(Trace::Primary { primacy: Primacy::No, .. }));
+    let leaves_minority = matches!(result, SendResult::Refused(SendRefusal::Closed))
+        && h.primary.minority == Minority::Leave
+        && known().any(|(_, f)| in_minority(&f.what));
     let sound = match result {
         SendResult::Refused(SendRefusal::Closed) => outside(),
         SendResult::Refused(SendRefusal::NotPrimary) => {
@@ -131,7 +130,9 @@ fn refused(h: &History, c: &Course<'_>, result: &SendResult) -> Option<Violation
         }
         _ => false,
     };
-    (!sound).then(|| violation(h, c, "J2", &format!("ended with {result:?}")))
+    let limit = leaves_minority.then_some(Limit::LeavingMinority);
+    tally::violates("J2", sound, limit)
+        .then(|| violation(h, c, "J2", &format!("ended with {result:?}")))
 }
 
 /// J5: carried out once at most, for who made it, and only by those whom it was for. A call to
@@ -248,12 +249,16 @@ fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Opt
     if c.began < rest || c.made.wait != Wait::All || h.phase(Phase::AtRest).is_none() {
         return None;
     }
-    let all = match c.ended {
-        Some((_, SendResult::Called(o))) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
+    let all_rows = |is: fn(&Status) -> bool| match c.ended {
+        Some((_, SendResult::Called(o))) => o.rows.iter().all(|r| is(&r.status)),
         _ => false,
     };
+    let all = all_rows(has_taken_effect);
+    let missing = !all
+        && all_rows(|s| has_taken_effect(s) || *s == Status::Failed(Failure::MissingFromState));
     let refused = matches!(c.ended, Some((_, SendResult::Refused(SendRefusal::NotPrimary))));
     let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
+    let limit = limit.or(missing.then_some(Limit::IncompleteProvider));
     tally::violates(invariant, all, limit)
         .then(|| violation(h, c, invariant, "was not answered by all, and nothing disturbs it"))
 }

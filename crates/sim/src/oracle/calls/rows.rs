@@ -104,7 +104,8 @@ impl Ended<'_> {
             Status::Failed(Failure::Error { message, .. }) => {
                 given == Some(Given::Error) && message == "asked for"
             }
-            Status::Failed(Failure::InState) => !done && self.is_in_state(h, m, work),
+            Status::Failed(Failure::InState) => !done && self.is_in_state(h, m, self.to, work),
+            Status::Failed(Failure::MissingFromState) => !done && self.is_reported(h, m),
             Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
             Status::NoSuchMethod => given == Some(Given::NoSuchMethod),
             Status::Left => out(false),
@@ -122,24 +123,26 @@ impl Ended<'_> {
         (!right).then(|| format!("{} is said to be {:?}, gave {given:?}", h.name_of(m), row.status))
     }
 
-    /// Whether `target` took a state during the call, from a provider that had run it by then.
-    fn is_in_state(&self, h: &History, target: Uuid, work: &Work) -> bool {
-        let during = self.course.began..self.to;
+    /// Whether a state that `target` took before `end` includes the call: its provider had run
+    /// the call by then, or had such a state itself.
+    fn is_in_state(&self, h: &History, target: Uuid, end: usize, work: &Work) -> bool {
+        let during = self.course.began..end;
         let Some(life) = h.life_of(target) else { return false };
-        let states = h.facts_of(life).filter_map(|(i, f)| match f.what {
-            What::StateFetched(_, StateEnded::Given(by, _)) if during.contains(&i) => Some((i, by)),
-            _ => None,
-        });
-        let ran = |(taken, provider): (usize, Uuid)| {
+        h.facts_of(life).filter(|(i, _)| during.contains(i)).any(|(taken, f)| {
+            let What::StateFetched(_, StateEnded::Given(provider, _)) = f.what else {
+                return false;
+            };
             let runs = work.carried_out.get(&(self.course.op, provider));
-            runs.map(|runs| runs.iter().any(|(i, _)| *i < taken))
-        };
-        let mut verdicts = states.map(ran).peekable();
-        verdicts.peek().is_some()
-            && verdicts.any(|ran| {
-                let limit = ran.is_none().then_some(Limit::IncompleteProvider);
-                !tally::violates("J2", ran == Some(true), limit)
-            })
+            runs.is_some_and(|runs| runs.iter().any(|(i, _)| *i < taken))
+                || self.is_in_state(h, provider, taken, work)
+        })
+    }
+
+    /// Whether `target` reported during the call that its state lacks messages of the caller.
+    fn is_reported(&self, h: &History, target: Uuid) -> bool {
+        let caller = h.id(self.course.made.caller);
+        let report = |life| self.transfers.report(life, caller, self.course.began);
+        h.life_of(target).and_then(report).is_some_and(|at| at < self.to)
     }
 
     /// A caller that waits for a state learns of views only afterwards.

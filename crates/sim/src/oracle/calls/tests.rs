@@ -3,7 +3,7 @@
 use super::super::made::*;
 use super::*;
 use crate::cluster::{call_of, value};
-use rgroups_core::rpc::{CallOutcome, Failure, Unreachable};
+use rgroups_core::rpc::{CallOutcome, Unreachable};
 use std::sync::Arc;
 
 const WITHIN: Duration = Duration::from_secs(2);

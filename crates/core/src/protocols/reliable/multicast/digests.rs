@@ -6,7 +6,7 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
-use crate::{Cx, Digest, Event, Group, Trace, Uuid, View};
+use crate::{Cx, Digest, Dir, Event, Group, Trace, Uuid, View};
 
 impl ReliableMulticast {
     pub(super) fn hear_from_above(&mut self, ev: &Event, cx: &mut Cx<'_>) {
@@ -71,7 +71,13 @@ impl ReliableMulticast {
         let mut window = Window::new(pair.delivered, self.settings.limits);
         let intake = self.new_intake(pair.delivered);
         let heard = self.heard.take(m).unwrap_or(pair.received);
-        if let Some(old) = self.senders.remove(&m) {
+        let old = self.senders.remove(&m);
+        let delivered = old.as_ref().map(|s| &s.window).or(self.repair.window(m));
+        let after = delivered.map(Window::delivered).max(self.heard.delivered_of(m)).unwrap_or(0);
+        if after < pair.delivered {
+            cx.raise(Dir::Up, Event::Skipped { of: m, after, last: pair.delivered });
+        }
+        if let Some(old) = old {
             window.take_over(old.window, cx.now);
         }
         window.note_highest(pair.received.max(heard), cx.now);

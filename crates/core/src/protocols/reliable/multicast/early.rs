@@ -91,7 +91,7 @@ impl Heard {
         self.highest.remove(&member)
     }
 
-    fn delivered_of(&self, former: Uuid) -> Option<i64> {
+    pub(super) fn delivered_of(&self, former: Uuid) -> Option<i64> {
         self.former().find(|(m, _)| *m == former).map(|(_, delivered)| delivered)
     }
 

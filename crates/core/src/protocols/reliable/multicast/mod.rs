@@ -160,6 +160,7 @@ impl ReliableMulticast {
         if msg.hints.contains(Hints::DONT_LOOPBACK) {
             // No copy will come back: it counts as delivered here and now.
             self.own.window.mark_delivered(seqno);
+            cx.raise(Dir::Up, Event::skipped(cx.local(), seqno));
         }
         self.counters.sent += 1;
         cx.trace(|| Trace::Multicast { seqno });
