@@ -41,7 +41,9 @@ pub enum Event {
     /// messages of a removed sequencer include those that it ordered for other members.
     /// A Java member that survives the sequencer may deliver those in a different order. With NAKACK4,
     /// the ordered messages of any other removed member are not compared. A survivor that lags behind
-    /// the sequencer discards them and gets this event at that moment, after the view.
+    /// the sequencer discards them and gets this event at that moment, after the view. The event also
+    /// names a sequencer that a merge replaces, although it stays a member: its subgroup may differ
+    /// in the last messages that it ordered.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

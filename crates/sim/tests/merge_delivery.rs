@@ -396,6 +396,9 @@ fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_t
     let (first, [former, sender]) =
         if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
     assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
+    // Only the subgroup whose sequencer was replaced may have missed the end of its stream.
+    assert_eq!(first.map(|name| tail_unknown(&c, name)), [false; 2]);
+    assert_eq!([former, sender].map(|name| tail_unknown(&c, name)), [true; 2]);
 
     c.start("J");
     await_members(&mut c, "J", 5);

@@ -15,8 +15,10 @@ pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bo
 ///
 /// Limits: "Lost sequencer tail" and "No tail repair with NAKACK4".
 pub(super) fn loses_sequencer_tail(own: MemberId, old: &LoggedView, new: &LoggedView) -> bool {
-    let sequencer_failed = old.view.members.first().is_some_and(|s| separates(new, own, *s));
-    sequencer_failed && !new.notices.is_empty()
+    let Some(&sequencer) = old.view.members.first() else { return false };
+    // With NAKACK4 the event also names a sequencer that a merge replaces.
+    let is_named = |n: &Notice| matches!(n, Notice::TailUnknown(of) if of.contains(&sequencer));
+    separates(new, own, sequencer) && !new.notices.is_empty() || new.notices.iter().any(is_named)
 }
 
 /// Returns the time of the first view change after `since` that `ends` accepts: `Time::MAX` if there

@@ -304,7 +304,7 @@ impl<'a> Run<'a> {
             Some(Limit::ConcurrentViews)
         } else if self.began_elsewhere(p, unknown, &lives) {
             Some(Limit::TailWithoutCommonStart)
-        } else if self.positions_differ(p, unknown, &lives) {
+        } else if self.positions_differ(p, unknown, &lives) || self.merge_relieved(p, unknown) {
             Some(Limit::NoTailRepair)
         } else {
             None
@@ -367,6 +367,16 @@ impl<'a> Run<'a> {
             .iter()
             .any(|q| missed_a_merge(h, *q, p, unknown) || was_never_there(h, *q, p, unknown))
             || may_fail && (gone_on() || unknown.of.iter().any(unheard))
+    }
+
+    /// Whether a member that keeps no copies names its sequencer, which a merge has replaced.
+    fn merge_relieved(&self, p: &Passage, unknown: &Unknown) -> bool {
+        let sequencer = p.from.coordinator();
+        self.ordered
+            && !tag::repairs_tails(self.h.id(p.life))
+            && p.to.is_merge()
+            && p.to.members[1..].contains(&sequencer)
+            && unknown.of.contains(&sequencer)
     }
 
     /// Whether survivors that keep no copies stopped at different sequence numbers of a removed

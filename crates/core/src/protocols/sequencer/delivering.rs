@@ -270,8 +270,9 @@ impl Sequencer {
         let src = before.coordinator();
         let senders: BTreeSet<Uuid> =
             beyond.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
-        let of: Vec<Uuid> =
+        let mut of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
+        of.extend(cuts_stream_short(before, view, cx.local()).then_some(src));
         if !of.is_empty() {
             cx.trace(|| Trace::TailUnknown { of: of.clone() });
             cx.tell(AppEvent::TailUnknown { of });
@@ -432,6 +433,20 @@ impl Sequencer {
         let epoch = self.delivering.accounts.number(src, receipt.epoch);
         Receipt { pool: Pool::Ordered, epoch, ..receipt }
     }
+}
+
+/// Whether `view` is a merge that replaces this subgroup's sequencer without an agreement on the end of
+/// its stream. The sequencer orders until it installs `view` itself, and members that have already
+/// done so do not deliver those messages.
+fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
+    let sequencer = before.coordinator();
+    let stays = |m: Uuid| view.contains(m) && view.together(local, m);
+    view.is_merge()
+        && view.coordinator() != sequencer
+        && tag::is_rgroups(sequencer)
+        && !tag::repairs_tails(local)
+        && stays(sequencer)
+        && before.members.iter().any(|m| *m != local && stays(*m))
 }
 
 /// Whether `m` is no member yet, and will be with the view that waits.
