@@ -19,6 +19,8 @@ pub enum Trace {
         /// The view.
         view: ViewId,
     },
+    /// State transfer holds this view back from the application.
+    ViewHeld(alloc::sync::Arc<crate::View>),
     /// A numbered multicast left NAKACK.
     Multicast {
         /// Its number.

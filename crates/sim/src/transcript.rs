@@ -183,6 +183,7 @@ fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
 fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
     let n = |m: &Uuid| h.name_of(*m);
     match t {
+        Trace::ViewHeld(view) => write!(w, "holds back {}", view_id(&view.id, h)),
         Trace::ViewPassed { layer, view } => {
             write!(w, "layer {layer} view {}", view_id(view, h))
         }

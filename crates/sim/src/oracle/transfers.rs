@@ -167,6 +167,7 @@ pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
             What::Trace(Trace::ViewPassed { view, .. }) => {
                 installed.entry((life, *view)).or_insert_with(|| end_of_turn(h, i));
             }
+            What::Trace(Trace::ViewHeld(view)) => drop(known.insert(view.id, view)),
             What::Delivered { multicast: true, .. } => multicasts.entry(life).or_default().push(i),
             What::View(view) => {
                 known.insert(view.id, view);

@@ -353,6 +353,7 @@ impl StateTransfer {
             }
             Fetch::Asking(a) => {
                 a.held.view(Arc::clone(view));
+                cx.trace(|| Trace::ViewHeld(Arc::clone(view)));
                 // Whom a merge brings back had excluded us, and has forgotten the question.
                 let lost = |p| !view.contains(p) || view.reunites(cx.local(), p);
                 let gone = a.step.provider().is_some_and(lost);
