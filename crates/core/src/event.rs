@@ -102,6 +102,9 @@ pub enum Event {
     /// Down, from the entry layer, again and again before a leave: this member (`None`: every member) is
     /// asked to confirm what was sent to it until the first of these events.
     Confirm(Option<Uuid>),
+    /// Down, from the entry layer: the application cancelled this call after it had ended, and so
+    /// has not seen its outcome.
+    OutcomeDiscarded(OpId),
     /// Down, from the stack: see [`crate::Command::Overrun`].
     Overrun(u64),
     /// Down, from the entry layer: whoever holds a message of this call that was not admitted yet

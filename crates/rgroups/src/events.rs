@@ -96,6 +96,10 @@ pub enum Event {
         /// What is said of it.
         primacy: Primacy,
     },
+    /// A state transfer completed, but its future or [`StateReader`](crate::StateReader) was dropped
+    /// before it returned. The multicasts that the state contains are not delivered, and some may
+    /// have been acknowledged. Fetch the state again.
+    StateDiscarded,
     /// A member asks for our state. Ignoring it tells that member that there is none.
     StateRequested(StateResponder),
 }
@@ -121,6 +125,10 @@ pub(crate) enum Happening {
 /// those that it leaves unread are reported as [`failed`](crate::SyncOutcome::failed). If it is
 /// dropped by a panic, so are the current message and all later ones. To keep the other events, use
 /// [`Events::ignore_messages`].
+///
+/// `Events` cannot see that a handler was interrupted. If its task is aborted, or panics without
+/// dropping it, the current message counts as consumed. Call [`Events::fail`] from a drop guard in
+/// that case, or use a [`Receiver`](crate::Receiver).
 #[derive(Debug)]
 pub struct Events {
     owner: Arc<Owner>,
@@ -435,6 +443,7 @@ impl Events {
                 Item::MessagesDropped { from, count } => {
                     return Some(Happening::Event(Event::MessagesDropped { from, count }));
                 }
+                Item::StateDiscarded => return Some(Happening::Event(Event::StateDiscarded)),
                 Item::NotUniform => return Some(Happening::Event(Event::NotUniform)),
                 Item::Suspected { member, by, reason } => {
                     return Some(Happening::Event(Event::Suspected { member, by, reason }));
@@ -470,7 +479,12 @@ impl Events {
     ) -> Option<Event> {
         match self.cut.as_ref().zip(number).map(|(cut, number)| cut.inclusion(number)) {
             None | Some(Inclusion::Later) => Some(Event::Message(message)),
-            Some(Inclusion::Included) => None,
+            Some(Inclusion::Included) => {
+                if self.cut.as_ref().is_some_and(|cut| cut.is_discarded()) {
+                    self.fail();
+                }
+                None
+            }
             Some(Inclusion::Missing) => {
                 self.fail();
                 Some(Event::MessagesDropped { from: Address(from), count: 1 })

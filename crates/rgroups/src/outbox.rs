@@ -54,6 +54,8 @@ pub(crate) enum Item {
     },
     /// What follows until the next view is not known to be everywhere.
     NotUniform,
+    /// See [`Event::StateDiscarded`](crate::Event::StateDiscarded).
+    StateDiscarded,
     /// Reliable messages were dropped at the inbound limit.
     MessagesDropped {
         from: Address,

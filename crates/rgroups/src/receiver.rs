@@ -62,6 +62,12 @@ pub trait Receiver: Send + 'static {
         async {}
     }
 
+    /// The caller of a state transfer dropped it after it had completed ([`Event::StateDiscarded`]).
+    /// A state that was passed to [`Receiver::set_state`] is still valid.
+    fn state_discarded(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// What follows until the next view is not known to be at every member ([`Event::NotUniform`]).
     fn not_uniform(&mut self) -> impl Future<Output = ()> + Send {
         async {}
@@ -133,6 +139,7 @@ async fn dispatch<R: Receiver>(happening: Happening, receiver: &mut R) -> Result
         Happening::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
         Happening::Event(Event::TailUnknown { of }) => receiver.tail_unknown(of).await,
         Happening::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
+        Happening::Event(Event::StateDiscarded) => receiver.state_discarded().await,
         Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
         Happening::Event(Event::Suspected { member, by, reason }) => {
             receiver.suspected(member, by, reason).await;

@@ -4,7 +4,10 @@ mod common;
 
 use bytes::Bytes;
 use common::{Kind, Member, cluster, config, join, message, next};
-use rgroups::{Channel, Event, Message, Receiver, StateError, StateResponder, block_on, blocking};
+use rgroups::{
+    Channel, Event, Message, Receiver, StateError, StateResponder, Sync, SyncLevel, block_on,
+    blocking,
+};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -139,6 +142,29 @@ fn what_was_unread_and_is_in_the_state_is_not_read_any_more() {
         }
     }
     assert_eq!(read, [99]);
+}
+
+#[test]
+fn a_state_that_arrives_for_a_dropped_reader_is_reported() {
+    let mut members = cluster(&config(Kind::InProcess), 2);
+    let (mut b, a) = (members.remove(1), members.remove(0));
+    let ch = a.ch.clone();
+    let _served = serve(a);
+    block_on(ch.send(Message::multicast(vec![1]))).expect("sent");
+    let contiguous = Sync { level: SyncLevel::OnContiguous, ..Sync::default() };
+    block_on(ch.send_and_wait(Message::multicast(vec![2]), contiguous)).expect("sent");
+
+    let mut reader = b.ch.fetch_state_stream(None, LONG).expect("open");
+    // With STATE_TRANSFER the first part is returned only after the transfer has completed.
+    assert!(block_on(reader.next()).expect("a state").is_some());
+    drop(reader);
+    loop {
+        match next(&mut b) {
+            Event::StateDiscarded => break,
+            Event::Message(m) => panic!("{m:?} is in the state"),
+            _ => {}
+        }
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::wire::{self, Body, Flags};
 use rgroups_core::{Command, Duration, OpId, SendResult, SyncLevel};
 use rgroups_sim::cluster::{Appetite, transport_addresses};
-use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::history::{Fact, MessageId, What};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
@@ -201,5 +201,104 @@ fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
             let accepted = facts.filter(|f| matches!(f.what, What::Resolved(..))).count() * SIZE;
             assert!(accepted <= 25_000_000, "preset {i}, unicast: {unicast}: {accepted} bytes");
         }
+    }
+}
+
+#[test]
+fn a_flush_covers_unconsumed_messages_of_a_member_that_left() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(20, plan);
+        c.appetite("C", Appetite::Nothing);
+        let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
+        c.run_for(SECOND);
+        c.leave("B");
+        c.run_for(5 * SECOND);
+        let call = flush(&mut c, "A");
+        c.run_for(2 * SECOND);
+        assert!(outcome(&c, call).is_none(), "preset {i}: C has consumed nothing");
+        c.appetite("C", Appetite::Everything);
+        assert!(c.run_until(5 * SECOND, |c| outcome(c, call).is_some()), "preset {i}");
+        assert!(earlier.iter().all(|m| consumed_at(&c, "C", *m).is_some()));
+    }
+}
+
+#[test]
+fn a_flush_fails_at_a_member_that_lacks_messages_of_a_crashed_sender() {
+    // NAKACK2 repairs the tail from A's copies; NAKACK4 keeps none.
+    for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
+        let mut c = group(21, plan);
+        c.cut("B", "C");
+        let earlier = send_all(&mut c, "B", 3, &multicast(false, 100));
+        let call = flush(&mut c, "A");
+        c.run_for(500 * MS);
+        c.crash("B");
+        assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()));
+        assert_eq!(outcome(&c, call).expect("ended").1.failed.len(), failed);
+        assert_eq!(consumed_at(&c, "C", earlier[2]).is_none(), failed == 1);
+    }
+}
+
+#[test]
+fn close_waits_for_ordered_messages_to_arrive() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(22, ordered(plan, false));
+        let b = c.life("B").expect("running");
+        c.cut("A", "C");
+        let last = send_all(&mut c, "B", 3, &multicast(false, 100))[2];
+        c.leave("B");
+        assert!(c.run_until(15 * SECOND, |c| c.history().end_of(b).is_some()), "preset {i}");
+        let reported = |(_, f): (usize, &Fact)| matches!(f.what, What::Undelivered(_));
+        let reported = c.history().facts_of(b).any(reported);
+        assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
+    }
+}
+
+/// A group in which C has failed to process one multicast of B.
+fn after_a_failure(seed: u64) -> Cluster {
+    let mut c = group(seed, StackPlan::udp());
+    c.failing("C", true);
+    send_all(&mut c, "B", 1, &multicast(false, 100));
+    c.run_for(SECOND);
+    c.failing("C", false);
+    c
+}
+
+fn failures(c: &mut Cluster, call: MessageId) -> usize {
+    c.run_for(3 * SECOND);
+    outcome(c, call).expect("ended").1.failed.len()
+}
+
+#[test]
+fn a_failure_in_a_discarded_outcome_is_reported_again() {
+    let send = |c: &mut Cluster| c.send("B", &waited(multicast(false, 100))).expect("running");
+    let calls: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
+    for call in calls {
+        let mut c = after_a_failure(23);
+        let first = call(&mut c);
+        assert_eq!(failures(&mut c, first), 1);
+        // The future is dropped although its outcome is ready.
+        c.command("B", Command::Cancel(OpId(u64::from(first.0))));
+        for expected in [1, 0] {
+            let next = call(&mut c);
+            assert_eq!(failures(&mut c, next), expected);
+        }
+    }
+}
+
+#[test]
+fn the_failure_of_an_overtaking_message_reaches_the_send_that_covers_it() {
+    let mut c = group(24, StackPlan::udp());
+    c.cut("B", "C");
+    c.send("B", &waited(multicast(false, 100)));
+    c.run_for(MS);
+    c.heal();
+    c.failing("C", true);
+    let overtaking = c.send("B", &multicast(true, 100)).expect("running");
+    assert!(c.run_until(SECOND, |c| consumed_at(c, "C", overtaking).is_some()));
+    c.failing("C", false);
+    c.run_for(3 * SECOND);
+    for expected in [1, 0] {
+        let next = c.send("B", &waited(multicast(false, 100))).expect("running");
+        assert_eq!(failures(&mut c, next), expected);
     }
 }

@@ -549,6 +549,9 @@ impl Protocol for Entry {
     fn on_command(&mut self, cmd: Command, cx: &mut Cx<'_>) {
         match cmd {
             Command::Send(send) => self.send(send, cx),
+            Command::Cancel(op) if !self.calls.contains_key(&op) => {
+                cx.raise(Dir::Down, Event::OutcomeDiscarded(op));
+            }
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(call) => self.fetch_state(call, cx),
             Command::Flush { op, timeout } => self.flush(op, timeout, cx),

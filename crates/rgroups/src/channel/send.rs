@@ -147,7 +147,7 @@ impl Channel {
     /// Sends if that is possible without waiting; otherwise gives the message back and says who
     /// limits. A message larger than all credit there can be is taken when nothing else waits.
     /// The first unicast to a member may be refused although there is credit: [`Channel::send`]
-    /// opens the way.
+    /// opens the way. It never waits for acknowledgements, even with the flag `RSVP`.
     pub fn try_send(&self, message: Message) -> TrySend {
         let (line, cost) = line_of(&message);
         if let Some(stranger) = self.stranger(line, &message) {

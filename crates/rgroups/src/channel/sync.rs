@@ -20,8 +20,8 @@ pub struct Sync {
     /// How long to wait, counted from the call; `None`: for ever (but never for members that leave,
     /// nor beyond the closing of the channel). Default 10 s.
     pub timeout: Option<Duration>,
-    /// Whom to wait for; `None`: everybody the message goes to. A multicast that names some goes
-    /// to these only.
+    /// Restricts a multicast to these members; an empty list sends nothing. Default `None`: all
+    /// members. Has no effect on a unicast.
     pub to: Option<Vec<Address>>,
 }
 
@@ -50,7 +50,8 @@ pub struct SyncOutcome {
     /// Members that dropped or failed to process the message, or an earlier one whose failure no
     /// outcome has reported yet: a callback returned an error or panicked,
     /// [`Events::fail`](crate::Events::fail) was called, or the reader was dropped with messages
-    /// unread. Only at [`SyncLevel::OnDeliver`] and for a flush.
+    /// unread. A flush also lists members that lack messages of a sender that was removed during
+    /// it. Only at [`SyncLevel::OnDeliver`] and for a flush.
     pub failed: Vec<Address>,
     /// Members that discard all messages because they have dropped their
     /// [`Events`](crate::Events), as a pure sender does. This is not a failure. Only at
@@ -148,6 +149,8 @@ impl Channel {
     /// called: its application has consumed them (this member's own need only be in its
     /// [`Events`](crate::Events)). `None` waits for ever. Nobody is stopped from sending meanwhile,
     /// and what is sent later is not waited for; nor are unicasts.
+    ///
+    /// Of a member that left before the call, it covers the multicasts that each member has received.
     ///
     /// It costs four small messages for each other member. JGroups members cannot be asked: of theirs
     /// it covers what some other member had received, and they are reported in `by_stability` when

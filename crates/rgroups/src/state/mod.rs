@@ -99,7 +99,9 @@ impl Channel {
     /// A state that is larger than memory: [`Channel::fetch_state_stream`].
     ///
     /// # Cancel safety
-    /// Dropping the future gives the transfer up; nothing is lost.
+    /// Not cancel safe; use `timeout` instead. Dropping the future cancels a running transfer without
+    /// loss. If the state has already arrived, it is lost together with the multicasts that it
+    /// contains, and [`Event::StateDiscarded`](crate::Event::StateDiscarded) is raised.
     pub async fn fetch_state(
         &self,
         from: Option<Address>,

@@ -3,12 +3,13 @@
 use super::{State, StateError};
 use crate::Address;
 use crate::inbox::Request;
+use crate::outbox::Item;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use rgroups_core::app::{FetchState, FetchedState, StateEnd, StateFailure, TakeState, Taken};
 use rgroups_core::{Command, OpId, Uuid};
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -55,11 +56,25 @@ impl Pieces {
 
 /// What came and was not read. Its length is bounded: by what the stack lets a provider send, or by
 /// whoever reads the connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Inflow {
     state: Mutex<Pieces>,
     /// Room for whoever reads a connection.
     room: Condvar,
+    shared: Weak<Shared>,
+}
+
+/// The transfer and the drop of its reader race, so the last owner decides.
+impl Drop for Inflow {
+    fn drop(&mut self) {
+        let state = self.lock();
+        if let (true, Some(Ok(Some(_)))) = (state.abandoned, &state.outcome)
+            && let Some(shared) = self.shared.upgrade()
+        {
+            shared.cuts.last().inspect(|cut| cut.discard());
+            shared.outbox.push(vec![Item::StateDiscarded]);
+        }
+    }
 }
 
 impl Inflow {
@@ -143,7 +158,8 @@ impl Inflow {
 /// begin anew with another member. Until then `Events` has nothing new.
 ///
 /// Reading is what keeps the provider going: what is not read is not sent, so a state needs little
-/// memory, however large it is. Dropping the reader gives the transfer up; nothing is lost.
+/// memory, however large it is. Dropping the reader cancels the transfer. If it had already
+/// completed, [`Event::StateDiscarded`](crate::Event::StateDiscarded) is raised.
 #[derive(Debug)]
 pub struct StateReader {
     shared: Arc<Shared>,
@@ -174,7 +190,8 @@ impl StateReader {
         from: Option<Address>,
         timeout: Duration,
     ) -> Result<Self, StateError> {
-        let inflow = Arc::new(Inflow::default());
+        let (state, room) = Default::default();
+        let inflow = Arc::new(Inflow { state, room, shared: Arc::downgrade(shared) });
         let from = from.map(|a| a.0);
         let told = Arc::clone(&inflow);
         let by = shared.clock.now() + timeout;

@@ -35,6 +35,8 @@ struct Index<'a> {
     /// Where the call that sent each message returned.
     returned: BTreeMap<MessageId, usize>,
     consumed: BTreeMap<(Life, MessageId), usize>,
+    /// The reliable multicasts that each member passed to its application, in order.
+    delivered: BTreeMap<Life, Vec<(usize, MessageId)>>,
     /// Messages that an application failed to process.
     failures: Vec<(Life, MessageId, usize)>,
 }
@@ -63,6 +65,11 @@ impl<'a> Index<'a> {
                 What::Flushes(op, _) => drop(index.open.insert(*op, (life, at))),
                 What::Flushed(op, result) => {
                     call(Kind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
+                }
+                What::Delivered { message, multicast: true, .. }
+                    if h.message(*message).reliable =>
+                {
+                    index.delivered.entry(life).or_default().push((at, *message));
                 }
                 What::Failing(on) => drop(failing.insert(life, *on)),
                 What::Taken(m) => {
@@ -121,6 +128,7 @@ pub(super) fn check(h: &History, promises: &Promises<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for call in &index.calls {
         found.extend(has_earlier_messages(h, &index, promises, call));
+        found.extend(has_drained_queue(h, &index, promises, call));
         found.extend(reports_failures(h, &index, call));
     }
     if let Some(rest) = h.phase(Phase::AtRest) {
@@ -169,6 +177,27 @@ fn has_earlier_messages(
         }
     }
     found
+}
+
+/// H5: a member that acknowledged a flush has consumed the multicasts that were queued for its
+/// application when the flush began, even if their sender has left.
+fn has_drained_queue(
+    h: &History,
+    index: &Index<'_>,
+    promises: &Promises<'_>,
+    call: &Call<'_>,
+) -> Option<Violation> {
+    let Kind::Flush(_) = call.kind else { return None };
+    call.acknowledged(h).filter(|member| call.awaits_consumption(*member)).find_map(|member| {
+        let queued = index.delivered.get(&member)?.iter().take_while(|(at, _)| *at < call.began);
+        let (_, m) = queued.into_iter().find(|(_, m)| {
+            let consumed = index.consumed.get(&(member, *m)).is_some_and(|at| *at < call.ended);
+            let has = consumed || promises.transfers.covers(member, *m, call.ended);
+            tally::violates("H5", has, None)
+        })?;
+        let why = format!("{} acknowledged with #{} in its queue", h.name(member), m.0);
+        Some(call.violation(h, "H5", &why))
+    })
 }
 
 /// H6: a member that failed to process a covered message is not acknowledged, unless another call

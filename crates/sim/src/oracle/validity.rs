@@ -168,10 +168,7 @@ impl<'a> Promises<'a> {
             let sender = &self.lives[sent.sender.0];
             for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
                 let to = &self.lives[to.0];
-                // In total order the sequencer sends it on, until the receiver hears of the leave.
-                let gone = to.views_between(*at, rest).iter().find(|(_, v)| !v.contains(sender.id));
-                let until = gone.map_or(rest, |(i, _)| *i.max(end));
-                let reaches = |s: &Life| self.lives[s.0].one_epoch(to.id, *at, until);
+                let reaches = |s: &Life| self.lives[s.0].one_epoch(to.id, *at, *end);
                 let together = stay_together(sender, to, *at, *asked)
                     && self.senders(*m, *at, *end).iter().all(reaches);
                 let limit = limit.or((!together).then_some(Limit::SeparatedMembers));

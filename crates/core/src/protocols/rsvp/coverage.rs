@@ -66,6 +66,12 @@ impl Coverage {
         *self == Self::default()
     }
 
+    /// Whether it names a later message than `covered`. An ordered message names no position in its
+    /// own stream, because nothing overtakes it there.
+    pub(super) fn exceeds(&self, covered: &Self) -> bool {
+        self.own > covered.own || covered.ordered.is_some_and(|at| self.ordered > Some(at))
+    }
+
     /// Extends it to what `other` covers.
     pub(super) fn extend(&mut self, other: Self) {
         self.own = self.own.max(other.own);
@@ -140,6 +146,13 @@ impl Streams {
             }
         }
         coverage
+    }
+
+    /// The position of `m`, which arrives now, in its stream.
+    pub(super) fn position_of(&self, m: &Message) -> Coverage {
+        let ordered =
+            m.ordered.as_ref().map(|m| OrderedPosition { view: self.view, number: m.number });
+        Coverage { own: sequence_number(m), ordered }
     }
 
     /// Whether `coverage` includes `m`, which arrives now.

@@ -15,6 +15,7 @@ use super::Rsvp;
 use super::coverage::is_delivered;
 use super::flush_payload::{FlushPayload, Positions, Status, Step};
 use super::inbox::Source;
+use super::reports::Reporter;
 use crate::app::{Backlog, SyncEnd, SyncOutcome};
 use crate::queued::{Filter, Paths};
 use crate::{
@@ -37,7 +38,8 @@ pub(super) struct Flushes {
     own: BTreeMap<u64, Flush>,
     /// First steps that are not answered yet, by caller and number.
     asks: BTreeMap<(Uuid, u64), Ask>,
-    visits: BTreeMap<(Uuid, u64), Visit>,
+    /// Second steps that are not answered yet, each with [`Status::incomplete`] so far.
+    visits: BTreeMap<(Uuid, u64), (Visit, bool)>,
     last: u64,
     /// Failures of this member's application since each member joined the view.
     failures_here: BTreeMap<Uuid, u64>,
@@ -58,6 +60,11 @@ impl Flushes {
         }
     }
 
+    /// Makes the next flush report the failures of `member` again.
+    pub(super) fn report_again(&mut self, member: Uuid) {
+        self.failures_reported.remove(&member);
+    }
+
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
         out("flushes", self.last);
         out("pending_flushes", self.own.len() as u64);
@@ -74,7 +81,7 @@ struct Flush {
     unasked: Vec<Uuid>,
     /// What is to be reached, of each sender.
     target: BTreeMap<Uuid, i64>,
-    /// The highest view number in which a part of the target was named or removed.
+    /// The highest view number of the caller and of the members that have answered.
     view: u64,
     /// Who has not reached it.
     awaited: Vec<Uuid>,
@@ -91,11 +98,9 @@ impl Flush {
     }
 
     /// Extends the target by the answer of a member.
-    fn raise(&mut self, sent: &Positions, view: Option<&View>) {
+    fn raise(&mut self, sent: &Positions) {
         self.view = self.view.max(sent.view);
-        // A sender that only a later view contains must stay in the target.
-        let applies = |m: Uuid| view.is_some_and(|v| v.contains(m) || v.id.id < sent.view);
-        for (m, n) in sent.streams.iter().filter(|(m, _)| applies(*m)) {
+        for (m, n) in &sent.streams {
             let known = self.target.entry(*m).or_insert(*n);
             *known = (*known).max(*n);
         }
@@ -133,18 +138,21 @@ fn insert_bounded<T>(map: &mut BTreeMap<(Uuid, u64), T>, key: (Uuid, u64), value
     map.insert(key, value);
 }
 
-/// Removes the entries for which `is_done` holds, and returns their keys.
+/// Removes and returns the entries for which `is_done` holds.
 fn remove_if<T>(
     map: &mut BTreeMap<(Uuid, u64), T>,
     mut is_done: impl FnMut(&(Uuid, u64), &mut T) -> bool,
-) -> Vec<(Uuid, u64)> {
-    let mut removed = Vec::new();
-    map.retain(|key, value| {
-        let done = is_done(key, value);
-        removed.extend(done.then_some(*key));
-        !done
-    });
-    removed
+) -> Vec<((Uuid, u64), T)> {
+    let done: Vec<_> = map.iter_mut().filter_map(|(k, v)| is_done(k, v).then_some(*k)).collect();
+    done.iter().filter_map(|key| map.remove_entry(key)).collect()
+}
+
+/// Whether `former` was removed from the view before its multicast `number` was delivered here.
+fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
+    let Some(Answer::FormerMembers(list)) = cx.ask_below(&Query::FormerMembers) else {
+        return false;
+    };
+    list.iter().any(|(m, delivered)| *m == former && delivered.wrapping_sub(number) < 0)
 }
 
 /// The next serial number, and the driver's backlog.
@@ -201,7 +209,7 @@ impl Rsvp {
             };
         };
         let ready = remove_if(&mut self.flushes.asks, is_ready);
-        for (caller, number) in ready {
+        for ((caller, number), _) in ready {
             let sent = Positions { view: self.streams.view(), streams: Self::what_was_sent(cx) };
             match caller == cx.local() {
                 true => self.heard_sent(number, caller, &sent, cx),
@@ -281,7 +289,7 @@ impl Rsvp {
         let Some(flush) = self.flushes.own.get_mut(&number) else { return };
         let Some(at) = flush.unasked.iter().position(|m| *m == from) else { return };
         flush.unasked.remove(at);
-        flush.raise(sent, cx.group().view.as_deref());
+        flush.raise(sent);
         self.asked_all(number, cx);
     }
 
@@ -303,8 +311,8 @@ impl Rsvp {
             let sent: Digest = pairs
                 .map(|(m, n)| (*m, crate::wire::SeqnoPair { delivered: *n, received: *n }))
                 .collect();
-            let positions = sent.iter().map(|(m, p)| (m, p.received)).collect();
-            insert_bounded(&mut self.flushes.visits, key, Visit::Receiving(positions));
+            let visit = Visit::Receiving(target.streams.clone());
+            insert_bounded(&mut self.flushes.visits, key, (visit, false));
             cx.raise(Dir::Down, Event::SentSoFar(sent));
         }
     }
@@ -316,10 +324,16 @@ impl Rsvp {
         }
         let local = cx.local();
         let inboxes = &mut self.answering.inboxes;
-        let is_done = |(caller, _): &(Uuid, u64), visit: &mut Visit| loop {
+        let is_done = |(caller, _): &(Uuid, u64), (visit, incomplete): &mut (Visit, bool)| loop {
             match visit {
                 Visit::Receiving(positions) => {
-                    positions.retain(|(m, n)| !is_delivered((*m, true), *n, cx));
+                    positions.retain(|(m, n)| match cx.is_member(*m) {
+                        true => !is_delivered((*m, true), *n, cx),
+                        false => {
+                            *incomplete |= ended_before(*m, *n, cx);
+                            false
+                        }
+                    });
                     // The caller may be the reader of its own events: its queue is enough.
                     if !positions.is_empty() || *caller == local {
                         return positions.is_empty();
@@ -334,8 +348,9 @@ impl Rsvp {
             }
         };
         let done = remove_if(&mut self.flushes.visits, is_done);
-        for (caller, number) in done {
+        for ((caller, number), (_, incomplete)) in done {
             let status = Status {
+                incomplete,
                 failures: self.flushes.failures_here.get(&caller).copied().unwrap_or(0),
                 not_receiving: self.flushes.not_receiving && caller != local,
             };
@@ -379,17 +394,12 @@ impl Rsvp {
         }
     }
 
-    /// Members that left are not awaited, and nothing of them is.
+    /// Stops waiting for the answers of members that left.
     pub(super) fn flush_in(&mut self, view: &View, cx: &mut Cx<'_>) {
         self.flushes.visits.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.asks.retain(|(caller, _), _| view.contains(*caller));
         self.flushes.failures_here.retain(|m, _| view.contains(*m));
         self.flushes.failures_reported.retain(|m, _| view.contains(*m));
-        for visit in self.flushes.visits.values_mut() {
-            if let Visit::Receiving(positions) = visit {
-                positions.retain(|(m, _)| view.contains(*m));
-            }
-        }
         // A member that a merge brings back has skipped what was sent while it was away.
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
@@ -398,10 +408,7 @@ impl Rsvp {
             let gone = flush.awaited.iter().copied().filter(|m| !stays(m));
             flush.left.extend(gone.collect::<Vec<_>>());
             flush.awaited.retain(stays);
-            if view.id.id >= flush.view {
-                flush.view = view.id.id;
-                flush.target.retain(|m, _| view.contains(*m));
-            }
+            flush.view = flush.view.max(view.id.id);
             let asked_before = flush.unasked.is_empty();
             flush.unasked.retain(stays);
             if flush.awaited.is_empty() {
@@ -449,12 +456,15 @@ impl Rsvp {
             if status.failures != reported && end != SyncEnd::Abandoned && cx.is_member(member) {
                 self.flushes.failures_reported.insert(member, status.failures);
             }
-            let list = match (failed, status.not_receiving) {
+            let list = match (failed || status.incomplete, status.not_receiving) {
                 (true, _) => &mut outcome.failed,
                 (false, true) => &mut outcome.not_receiving,
                 (false, false) => &mut outcome.acknowledged,
             };
             list.push(member);
+        }
+        if end != SyncEnd::Abandoned {
+            self.reports.record(flush.op, Reporter::Flush, &outcome.failed);
         }
         cx.resolve_sync(flush.token, outcome);
     }

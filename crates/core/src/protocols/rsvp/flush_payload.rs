@@ -43,6 +43,8 @@ pub(super) struct Status {
     pub(super) failures: u64,
     /// It discards them because it has chosen not to receive.
     pub(super) not_receiving: bool,
+    /// A sender of the target was removed before all of its messages had arrived.
+    pub(super) incomplete: bool,
 }
 
 /// A step, and the flush that it belongs to, by the number of its caller.
@@ -93,6 +95,7 @@ impl Encode for FlushPayload {
         {
             w.i64(status.failures as i64);
             w.bool(status.not_receiving);
+            w.bool(status.incomplete);
         }
     }
 }
@@ -120,6 +123,7 @@ impl Decode for FlushPayload {
             4 => Step::Reached(Status {
                 failures: r.i64("failures")? as u64,
                 not_receiving: r.bool("not receiving")?,
+                incomplete: r.bool("incomplete")?,
             }),
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
@@ -152,8 +156,8 @@ mod tests {
     fn a_status_follows_the_last_step_unless_it_is_the_default() {
         let reached = |status| FlushPayload { number: 5, step: Step::Reached(status) };
         let plain = [1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0];
-        let failed = [&plain[..], &[0, 0, 0, 0, 0, 0, 0, 2, 1]].concat();
-        let status = Status { failures: 2, not_receiving: true };
+        let failed = [&plain[..], &[0, 0, 0, 0, 0, 0, 0, 2, 1, 0]].concat();
+        let status = Status { failures: 2, not_receiving: true, incomplete: false };
         for (status, bytes) in [(Status::default(), plain.to_vec()), (status, failed)] {
             assert_eq!(reached(status).to_bytes()[..], bytes[..]);
             assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reached(status)));

@@ -8,6 +8,7 @@
 //! is counted there.
 
 use super::coverage::{Coverage, Streams};
+use crate::wire::Flags;
 use crate::{Consumed, Disposition, Message, Time, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -48,6 +49,10 @@ struct Stretch {
     open: bool,
     /// Messages that are counted here if they arrive late. Includes that of earlier stretches.
     coverage: Coverage,
+    /// The highest positions of its messages.
+    latest: Coverage,
+    /// Whether it contains a message that overtook the one that ends it.
+    overtaken: bool,
 }
 
 impl Stretch {
@@ -75,6 +80,8 @@ impl Inboxes {
             owed: Vec::new(),
             open: true,
             coverage: Coverage::default(),
+            latest: Coverage::default(),
+            overtaken: false,
         }
     }
 
@@ -90,6 +97,10 @@ impl Inboxes {
         if let ([only], []) = stretches.as_mut_slices() {
             only.unconsumed += messages.len() as u64;
             messages.iter_mut().for_each(|m| m.receipt.place = only.place);
+            // Regular messages of one batch arrive in order.
+            let in_order = messages.first().is_some_and(|m| !m.has(Flags::OOB));
+            let skipped = if in_order { messages.len() - 1 } else { 0 };
+            messages[skipped..].iter().for_each(|m| only.latest.extend(streams.position_of(m)));
             return;
         }
         messages.iter_mut().for_each(|m| Self::enter_one(stretches, m, streams));
@@ -120,6 +131,7 @@ impl Inboxes {
         let late_by = closed.take_while(|s| streams.includes(&s.coverage, m)).count();
         let at = stretches.len() - 1 - late_by;
         stretches[at].unconsumed += 1;
+        stretches[at].latest.extend(streams.position_of(m));
         m.receipt.place = stretches[at].place;
     }
 
@@ -137,6 +149,7 @@ impl Inboxes {
         let Some(at) = stretches.iter().rposition(|s| s.place == place) else { return };
         let owed = Owed { id, disposition: Disposition::Handled, since: now, told: false };
         stretches[at].owed.push(owed);
+        stretches[at].overtaken |= stretches[at].latest.exceeds(&coverage);
         if !coverage.is_empty() {
             stretches.range_mut(at..).for_each(|s| s.coverage.extend(coverage));
         }
@@ -235,6 +248,10 @@ impl Inboxes {
             }
             let disposition = core::mem::take(&mut first.disposition);
             due.extend(first.owed.drain(..).map(|owed| Owed { disposition, ..owed }));
+            if first.overtaken && disposition == Disposition::Failed {
+                // The failure may be that of a message which only the next answer covers.
+                first.disposition = disposition;
+            }
             remove_finished(stretches);
         }
         // Sequence numbers start again with a new connection.
@@ -246,9 +263,25 @@ impl Inboxes {
         due
     }
 
-    /// Only what these members sent counts from now on.
+    /// Forgets the members for which `stays` is false. Their unconsumed multicasts still count for a
+    /// flush, but nothing is owed for them.
     pub(super) fn retain(&mut self, stays: impl Fn(Uuid) -> bool) {
-        self.of.retain(|(m, _), _| stays(*m));
+        let last_place = &mut self.last_place;
+        self.of.retain(|(m, multicast), stretches| {
+            if stays(*m) {
+                return true;
+            }
+            stretches.retain(|s| *multicast && s.unconsumed > 0);
+            for s in stretches.iter_mut() {
+                s.owed.clear();
+                (s.open, s.disposition) = (false, Disposition::Handled);
+                (s.coverage, s.latest) = Default::default();
+            }
+            let unconsumed = !stretches.is_empty();
+            // A merge may bring the member back.
+            stretches.push_back(Self::open(last_place));
+            unconsumed
+        });
     }
 }
 

@@ -14,6 +14,7 @@ mod coverage;
 mod flush;
 mod flush_payload;
 mod inbox;
+mod reports;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -71,6 +72,7 @@ pub struct Rsvp {
     warned: bool,
     /// Members whose failure no caller has seen. The next outcome reports it.
     unreported_failures: BTreeSet<Uuid>,
+    reports: reports::Reports,
     streams: Streams,
     answering: Answering,
     flushes: Flushes,
@@ -90,6 +92,7 @@ impl Rsvp {
             answerers: BTreeSet::new(),
             warned: false,
             unreported_failures: BTreeSet::new(),
+            reports: reports::Reports::default(),
             streams: Streams::default(),
             answering: Answering::default(),
             flushes: Flushes::default(),
@@ -176,6 +179,18 @@ impl Protocol for Rsvp {
             (Dir::Up, Event::StableEverywhere(stable)) => self.flush_stable(stable, cx),
             (Dir::Down, Event::Flush { op, until }) => {
                 self.flush(*op, *until, cx);
+                return Flow::Stop;
+            }
+            (Dir::Down, Event::OutcomeDiscarded(op)) => {
+                match self.reports.take(*op) {
+                    Some((reports::Reporter::Send, failed)) => {
+                        self.unreported_failures.extend(failed)
+                    }
+                    Some((reports::Reporter::Flush, failed)) => {
+                        failed.into_iter().for_each(|m| self.flushes.report_again(m));
+                    }
+                    None => {}
+                }
                 return Flow::Stop;
             }
             (Dir::Up, Event::SyncArrived { from, id }) => self.arrived(*from, *id, cx),

@@ -1,5 +1,6 @@
 //! The sender's half: who is waited for, and how the wait ends.
 
+use super::reports::Reporter;
 use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
 use crate::app::{SyncEnd, SyncOutcome, SyncRequest};
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -345,6 +346,8 @@ impl Rsvp {
         self.counters.end(end);
         if sync.token.is_some() && end == SyncEnd::Abandoned {
             self.unreported_failures.extend(&sync.failed);
+        } else if let Some(op) = sync.op {
+            self.reports.record(op, Reporter::Send, &sync.failed);
         }
         if let Some(token) = sync.token {
             let outcome = SyncOutcome {

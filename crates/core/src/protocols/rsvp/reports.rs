@@ -1,0 +1,40 @@
+//! Failures in outcomes that the application may still discard unread.
+//!
+//! A future can be dropped after its outcome is ready. Each failure is reported only once, so the
+//! failures of such an outcome go into the next one.
+
+use crate::{OpId, Uuid};
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+/// The number of outcomes with failures that are remembered.
+const CAPACITY: usize = 1024;
+
+/// The kind of call that reported a failure. Sends and flushes report independently.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reporter {
+    Send,
+    Flush,
+}
+
+/// The latest outcomes that listed failed members.
+#[derive(Debug, Default)]
+pub(super) struct Reports(VecDeque<(OpId, Reporter, Vec<Uuid>)>);
+
+impl Reports {
+    pub(super) fn record(&mut self, op: OpId, reporter: Reporter, failed: &[Uuid]) {
+        if failed.is_empty() {
+            return;
+        }
+        if self.0.len() == CAPACITY {
+            self.0.pop_front();
+        }
+        self.0.push_back((op, reporter, failed.to_vec()));
+    }
+
+    /// Removes and returns the report of `op`.
+    pub(super) fn take(&mut self, op: OpId) -> Option<(Reporter, Vec<Uuid>)> {
+        let at = self.0.iter().rposition(|(reported, ..)| *reported == op)?;
+        self.0.remove(at).map(|(_, reporter, failed)| (reporter, failed))
+    }
+}
