@@ -159,7 +159,7 @@ fn a_state_that_arrives_for_a_dropped_reader_is_reported() {
     assert!(block_on(reader.next()).expect("a state").is_some());
     drop(reader);
     loop {
-        match next(&mut b) {
+        match next(&mut b.events, LONG).expect("an event") {
             Event::StateDiscarded => break,
             Event::Message(m) => panic!("{m:?} is in the state"),
             _ => {}
