@@ -54,8 +54,12 @@ fn too_full(
     let bytes = w.bytes.max(c.largest_message) + CONTROL_BYTES + state + no_fc;
     // Receivers of unicasts have a limit of their own, far above.
     let bounded = g.kind != WindowKind::UnicastReceive;
+    let has_slots_for = |messages: u64| {
+        let excess = messages.saturating_sub(w.messages + CONTROL_MESSAGES);
+        excess == 0 || excess <= no_fc_fragments(h, c, life, g).min(w.messages)
+    };
     let fits = |messages: u64, held: u64| {
-        (!sends || messages <= w.messages + CONTROL_MESSAGES) && (!bounded || held <= bytes)
+        (!sends || has_slots_for(messages)) && (!bounded || held <= bytes)
     };
     let fits_without_control = || {
         let (messages, bytes) = control_traffic(h, sampled, life, g);
@@ -73,6 +77,17 @@ fn too_full(
         );
         Violation::new("F1", text)
     })
+}
+
+/// The most sequence numbers of a send window that the application's `NO_FC` messages can have used.
+/// They may fill the window to twice its capacity.
+fn no_fc_fragments(h: &History, c: &Conditions, life: Life, g: &WindowGauge) -> u64 {
+    let sent = h.messages.iter().filter(|m| m.sender == life && m.no_fc && m.reliable);
+    let in_this_window = sent.filter(|m| match &m.to {
+        None => g.kind == WindowKind::Multicast,
+        Some(to) => g.kind == WindowKind::UnicastSend && to.contains(&g.peer),
+    });
+    in_this_window.map(|m| (m.size as u64).div_ceil(c.frag_size).max(1)).sum()
 }
 
 /// The number and the bytes of the control messages in a send window that was sampled at this position.
@@ -156,6 +171,23 @@ mod tests {
         push(&mut h, A, window(WindowKind::UnicastSend, B, 1, 21_001));
         assert_eq!(check(&h, &conditions(), &W).len(), 2);
         assert_eq!(found(&h), ["F1"]);
+    }
+
+    #[test]
+    fn no_fc_messages_may_fill_a_send_window_to_twice_its_capacity() {
+        let after_no_fc = |fragments: u64, to, messages| {
+            let mut h = together();
+            send(&mut h, A, to);
+            h.messages[0].no_fc = true;
+            h.messages[0].size = (fragments * conditions().frag_size) as usize;
+            push(&mut h, A, window(WindowKind::Multicast, A, messages, 0));
+            found(&h)
+        };
+        assert!(after_no_fc(3, None, 77).is_empty());
+        assert_eq!(after_no_fc(3, None, 78), ["F1"]);
+        assert!(after_no_fc(50, None, 84).is_empty());
+        assert_eq!(after_no_fc(50, None, 85), ["F1"]);
+        assert_eq!(after_no_fc(50, Some(B), 75), ["F1"]);
     }
 
     #[test]

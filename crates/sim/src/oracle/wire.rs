@@ -108,6 +108,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let (mut due, mut again) = (0, 0);
     // Senders whose NO_FC messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
+    let mut across_joins = AcrossJoins::default();
     let counted = |exempt: bool| {
         u64::from(tally::violates("C14", false, exempt.then_some(Limit::RedundantRetransmissions)))
     };
@@ -115,6 +116,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
         let Some(life) = f.life else { continue };
         let has_joined = |m: &Uuid| joined.get(m).is_some_and(|at| f.at.since(*at) > BEGINNING);
         let is_member = |m: &Uuid| current.get(&life).is_some_and(|v| v.contains(*m));
+        across_joins.observe(h.id(life), &f.what);
         match &f.what {
             What::View(v) => {
                 current.insert(life, v);
@@ -140,6 +142,11 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
                 due += current.get(&life).map_or(0, |v| v.members.len() - 1);
             }
             What::Trace(Trace::Unicast { .. }) => due += 1,
+            What::Trace(Trace::Retransmitted { to, of, seqno })
+                if across_joins.was_requested(*of, *seqno, *to) =>
+            {
+                again += counted(true);
+            }
             What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
                 again += counted(begins || is_older(&before, *of, Some(*to), *seqno));
@@ -158,6 +165,48 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
         let text = format!("{again} copies sent again, of {due} that were due; limit {limit:.1}");
         Violation::new("C14", text)
     })
+}
+
+/// Multicasts that were sent before the sender's view contained the member that requests them. They
+/// were never addressed to it, and it may notice the gap long after it has joined.
+#[derive(Default)]
+struct AcrossJoins {
+    /// The last sequence number of each sender.
+    last: BTreeMap<Uuid, i64>,
+    /// By sender and member: the sender's last sequence number before it had a view with the member.
+    unaddressed: BTreeMap<(Uuid, Uuid), i64>,
+    /// The members that have requested each such multicast.
+    requested: BTreeMap<(Uuid, i64), BTreeSet<Uuid>>,
+}
+
+impl AcrossJoins {
+    fn observe(&mut self, at: Uuid, what: &What) {
+        match what {
+            What::Trace(Trace::Multicast { seqno }) => {
+                self.last.insert(at, *seqno);
+            }
+            What::View(view) => {
+                let last = self.last.get(&at).copied().unwrap_or(0);
+                for member in view.members.iter() {
+                    self.unaddressed.entry((at, *member)).or_insert(last);
+                }
+            }
+            What::Trace(Trace::XmitRequested {
+                of, range, window: WindowKind::Multicast, ..
+            }) => {
+                let last = self.unaddressed.get(&(*of, at)).or(self.last.get(of));
+                for seqno in range.0..=range.1.min(last.copied().unwrap_or(0)) {
+                    self.requested.entry((*of, seqno)).or_default().insert(at);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a retransmission, to one member or to all, answers a request for such a multicast.
+    fn was_requested(&self, of: Uuid, seqno: i64, to: Option<Uuid>) -> bool {
+        self.requested.get(&(of, seqno)).is_some_and(|by| to.is_none_or(|m| by.contains(&m)))
+    }
 }
 
 /// Whether this number was used before the count began. A unicast and a multicast of the same number
@@ -297,6 +346,28 @@ mod tests {
         assert_eq!(resent(10, 7, 2), ["C14"]);
         assert!(resent(1, 7, 2).is_empty());
         assert!(resent(10, 1, 2).is_empty());
+    }
+
+    #[test]
+    fn c14_does_not_count_multicasts_sent_before_the_sender_knew_the_requester() {
+        let resent = |seqno: i64| {
+            let mut h = trio();
+            install(&mut h, A, 1, A, &[A]);
+            install(&mut h, B, 2, A, &[A, B]);
+            numbered(&mut h, 1..=7);
+            install(&mut h, A, 2, A, &[A, B]);
+            numbered(&mut h, 8..=9);
+            asks(&mut h, (5, 9), 4);
+            for _ in 0..2 {
+                let what = Trace::Retransmitted { to: Some(id(B)), of: id(A), seqno };
+                push_at(&mut h, Time(10_000_000_000), Some(A), What::Trace(what));
+            }
+            phase(&mut h, Phase::End);
+            found(&h)
+        };
+        assert!(resent(7).is_empty());
+        assert_eq!(resent(8), ["C14"]);
+        assert_eq!(resent(4), ["C14"]);
     }
 
     fn asks(h: &mut History, range: (i64, i64), delivered: i64) {
