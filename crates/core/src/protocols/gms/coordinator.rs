@@ -205,6 +205,9 @@ impl Gms {
     /// are meant.
     pub(super) fn receive_ack(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         self.welcomes.remove(&src);
+        // The sender has a view, so its join request is a retransmission from before it joined. If
+        // it has been removed since, it must return by a merge.
+        self.requests.withdraw_join(src);
         match self.acks_owed.get_mut(&src) {
             Some(owed) if *owed > 1 => *owed -= 1,
             Some(_) => {
