@@ -89,7 +89,9 @@ pub(super) fn began_anew(h: &History) -> Option<Time> {
     Some(h.facts[formed[new].0].at)
 }
 
-/// The primary views, and where the first member of each said so.
+/// The primary views, and where the first member of each said so. A view forms when all members have
+/// agreed, but a paused leader may report that after a successor has formed. Such a view keeps its place
+/// in the chain, provided that no member trusts it.
 fn formed(h: &History) -> Vec<(usize, &View)> {
     let views: BTreeMap<ViewId, &View> = h
         .facts
@@ -105,7 +107,10 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
             && let Some(view) = views.get(view)
             && formed.iter().all(|(_, v)| v.id != view.id)
         {
-            formed.push((i, view));
+            let follows = |v: &View| v.id > view.id && v.members.iter().any(|m| view.contains(*m));
+            let successor = formed.iter().position(|(_, v)| follows(v));
+            let place = successor.filter(|_| trust(h).iter().all(|t| t.view != view.id));
+            formed.insert(place.unwrap_or(formed.len()), (i, view));
         }
     }
     formed
@@ -335,6 +340,22 @@ mod tests {
         install(&mut h, C, 4, C, &[C]);
         says(&mut h, C, 4, C, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
+    }
+
+    #[test]
+    fn a_view_reported_after_its_successor_breaks_p2_only_if_it_is_trusted() {
+        for (trusted, expected) in [(false, vec![]), (true, vec!["P2"])] {
+            let mut h = together();
+            says(&mut h, A, 3, A, 0);
+            install(&mut h, A, 4, A, &[A, B, C]);
+            install(&mut h, B, 5, B, &[B, C]);
+            says(&mut h, B, 5, B, 0);
+            push(&mut h, A, What::Trace(Trace::PrimaryFormed { view: view(4, A, &[A]).id }));
+            if trusted {
+                says(&mut h, A, 4, A, 1);
+            }
+            assert_eq!(names(&check(&h, 3)), expected);
+        }
     }
 
     #[test]
