@@ -302,3 +302,36 @@ fn the_failure_of_an_overtaking_message_reaches_the_send_that_covers_it() {
         assert_eq!(failures(&mut c, next), expected);
     }
 }
+
+#[test]
+fn a_member_that_missed_the_message_with_the_sequencer_is_listed_as_failed() {
+    let mut c = group(20, ordered(StackPlan::udp_new(), false));
+    c.cut("A", "C");
+    let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+    c.run_for(100 * MS);
+    c.crash("A");
+    assert!(c.run_until(120 * SECOND, |c| outcome(c, call).is_some()), "no outcome");
+    let (_, outcome) = outcome(&c, call).expect("it has ended");
+    assert_eq!(outcome.failed, [c.history().id(c.life("C").expect("running"))]);
+}
+
+#[test]
+fn a_slow_member_is_awaited_across_a_change_of_sequencer() {
+    // The presets with tail repair, in which C gets the message with the next view.
+    for (i, plan) in
+        [StackPlan::udp(), StackPlan::tcp(transport_addresses(3))].into_iter().enumerate()
+    {
+        let mut c = group(21, ordered(plan, false));
+        c.appetite("C", Appetite::Nothing);
+        // The message reaches C so late that B probes before C has said that it is there.
+        c.cut("A", "C");
+        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        c.run_for(1500 * MS);
+        c.heal();
+        c.leave("A");
+        c.run_for(20 * SECOND);
+        assert_eq!(outcome(&c, call), None, "preset {i}");
+        c.appetite("C", Appetite::Everything);
+        assert_covers(&mut c, call, &[call], &format!("preset {i}"));
+    }
+}

@@ -54,6 +54,11 @@ impl Answering {
         out("acks_delayed", (self.ahead.len() + self.stalled.len()) as u64);
     }
 
+    /// Whether the message `id` of `source` has arrived and is yet to be acknowledged.
+    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
+        self.ahead.iter().any(|a| a.source == source && a.id == id) || self.inboxes.owes(source, id)
+    }
+
     /// Whether nothing waits for what is missing.
     fn is_in_order(&self) -> bool {
         self.ahead.is_empty() && self.stalled.is_empty()

@@ -5,6 +5,7 @@
 //! that uses both puts its position in the other stream into each synchronous multicast
 //! (docs/wire-extensions.md).
 
+use super::flush_payload::Positions;
 use super::inbox::Source;
 use crate::protocols::reliable::sequence_number;
 use crate::queued::Path;
@@ -56,6 +57,11 @@ pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
 }
 
 impl Coverage {
+    /// The stream of the sequencer of `view` up to `number`.
+    pub(super) fn ordered(view: u64, number: i64) -> Self {
+        Self { own: None, ordered: Some(OrderedPosition { view, number }) }
+    }
+
     /// Whether it names a position in the stream in which `m` did not arrive.
     pub(super) fn spans_streams(&self, m: &Message) -> bool {
         if m.ordered.is_some() { self.own.is_some() } else { self.ordered.is_some() }
@@ -90,6 +96,21 @@ impl Streams {
     /// The number of the installed view.
     pub(super) fn view(&self) -> u64 {
         self.view
+    }
+
+    /// Whether the sequencer has changed, or a merge has happened, since `view`.
+    pub(super) fn term_began_after(&self, view: u64) -> bool {
+        self.sequencer.is_some_and(|(_, since)| since > view)
+    }
+
+    /// How far this member has delivered the stream of the sequencer.
+    pub(super) fn ordered_position(&self, cx: &Cx<'_>) -> Option<Positions> {
+        let (sequencer, _) = self.sequencer?;
+        let Answer::Digest(digest) = cx.ask_below(&Query::DigestOf(sequencer))? else {
+            return None;
+        };
+        let streams = [(sequencer, digest.get(sequencer)?.delivered)].into();
+        Some(Positions { view: self.view, streams })
     }
 
     /// Notes an outgoing message.

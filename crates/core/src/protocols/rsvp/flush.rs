@@ -282,6 +282,8 @@ impl Rsvp {
             Step::Sent(sent) => self.heard_sent(number, from, &sent, cx),
             Step::Reach(target) => self.visit(from, number, &target, cx),
             Step::Reached(status) => self.reached(number, from, Some(status), cx),
+            Step::Probe(position) => self.receive_probe(from, number, &position),
+            Step::Missed => self.missed(from, number, cx),
         }
     }
 

@@ -1,5 +1,5 @@
-//! What members tell each other for a flush. The payload is ours and travels between tagged members
-//! only, unnumbered, under RSVP's own REQ_ONLY header, which nobody else sends with a payload
+//! What members tell each other for a flush or a probe. The payload is ours and travels between tagged
+//! members only, under RSVP's own REQ_ONLY header, which nobody else sends with a payload
 //! (docs/wire-extensions.md).
 
 use crate::wire::header::{RsvpHeader, RsvpKind};
@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 /// An identity and a number.
 const ENTRY: usize = 16 + 8;
 
-/// One step of a flush.
+/// One step of a flush, or of a [probe](super::probes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// What have you multicast so far?
@@ -25,6 +25,10 @@ pub(super) enum Step {
     Reach(Positions),
     /// I have consumed it.
     Reached(Status),
+    /// Asks whether a synchronous multicast that was ordered before this position was missed.
+    Probe(Positions),
+    /// No acknowledgement of the probed message will follow.
+    Missed,
 }
 
 /// Positions in the multicast streams of a view.
@@ -58,9 +62,15 @@ impl FlushPayload {
     /// The message that tells `to`.
     pub(super) fn message(&self, to: Uuid) -> wire::Message {
         let header = RsvpHeader { kind: RsvpKind::RequestOnly, id: 0 };
-        wire::Message::unicast(to, Body::bytes(self.to_bytes()))
-            .with_flags(Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE)
-            .with_header(ProtId::RSVP, Header::Rsvp(header))
+        let m = wire::Message::unicast(to, Body::bytes(self.to_bytes()))
+            .with_header(ProtId::RSVP, Header::Rsvp(header));
+        match self.step {
+            // Reliable and in order, so that it cannot overtake an acknowledgement.
+            Step::Missed => m.into_control(),
+            _ => {
+                m.with_flags(Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE)
+            }
+        }
     }
 
     /// What `m`, which has RSVP's header, says; `None` if it is a mere REQ_ONLY or makes no sense.
@@ -76,6 +86,8 @@ impl Encode for FlushPayload {
             Step::Sent(positions) => (2, &positions.streams),
             Step::Reach(positions) => (3, &positions.streams),
             Step::Reached(_) => (4, &[]),
+            Step::Probe(positions) => (5, &positions.streams),
+            Step::Missed => (6, &[]),
         };
         w.u8(VERSION);
         w.u8(kind);
@@ -87,7 +99,8 @@ impl Encode for FlushPayload {
             member.encode(w);
             w.i64(*number);
         }
-        if let Step::Sent(positions) | Step::Reach(positions) = &self.step {
+        if let Step::Sent(positions) | Step::Reach(positions) | Step::Probe(positions) = &self.step
+        {
             w.i64(positions.view as i64);
         }
         if let Step::Reached(status) = &self.step
@@ -125,6 +138,8 @@ impl Decode for FlushPayload {
                 not_receiving: r.bool("not receiving")?,
                 incomplete: r.bool("incomplete")?,
             }),
+            5 => Step::Probe(Positions { view: r.i64("view")? as u64, streams: list }),
+            6 => Step::Missed,
             _ => return Err(r.error("step", DecodeErrorKind::BadValue)),
         };
         Ok(Self { number, step })
@@ -161,6 +176,19 @@ mod tests {
         for (status, bytes) in [(Status::default(), plain.to_vec()), (status, failed)] {
             assert_eq!(reached(status).to_bytes()[..], bytes[..]);
             assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(reached(status)));
+        }
+    }
+
+    #[test]
+    fn a_probe_and_its_answer_match_the_documented_bytes() {
+        let positions = Positions { view: 7, streams: [(Uuid::new(1, 2), 3)].into() };
+        let probe = [1, 5, 0, 0, 0, 0, 0, 1, 128, 0, 0, 1].into_iter();
+        let probe = probe.chain([2u64, 1, 3, 7].into_iter().flat_map(u64::to_be_bytes)).collect();
+        let missed = alloc::vec![1, 6, 0, 0, 0, 0, 0, 1, 128, 0, 0, 0];
+        for (step, bytes) in [(Step::Probe(positions), probe), (Step::Missed, missed)] {
+            let payload = FlushPayload { number: 0x1_8000, step };
+            assert_eq!(payload.to_bytes()[..], bytes[..]);
+            assert_eq!(FlushPayload::from_bytes(bytes.into()), Ok(payload));
         }
     }
 

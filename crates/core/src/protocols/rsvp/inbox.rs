@@ -158,6 +158,11 @@ impl Inboxes {
         }
     }
 
+    /// Whether the answer to `id` waits for the application.
+    pub(super) fn owes(&self, source: Source, id: i16) -> bool {
+        self.of.get(&source).into_iter().flatten().flat_map(|s| &s.owed).any(|o| o.id == id)
+    }
+
     fn close_last(stretches: &mut VecDeque<Stretch>, last_place: &mut u32) {
         if stretches.len() < MOST
             && let Some(last) = stretches.back_mut()

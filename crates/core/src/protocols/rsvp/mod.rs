@@ -14,6 +14,7 @@ mod coverage;
 mod flush;
 mod flush_payload;
 mod inbox;
+mod probes;
 mod reports;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use crate::{
     RowFlow, SendRefusal, Service, Spec, SyncLevel, TimerKey, Traffic, Uuid,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
@@ -76,6 +78,7 @@ pub struct Rsvp {
     streams: Streams,
     answering: Answering,
     flushes: Flushes,
+    probes: Vec<probes::Probe>,
     counters: Counters,
 }
 
@@ -96,6 +99,7 @@ impl Rsvp {
             streams: Streams::default(),
             answering: Answering::default(),
             flushes: Flushes::default(),
+            probes: Vec::new(),
             counters: Counters::default(),
         }
     }
@@ -234,6 +238,7 @@ impl Protocol for Rsvp {
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         self.answer_what_is_in_order(cx);
+        self.answer_probes(cx);
         self.answer_asks(cx);
         self.look_at_visits(cx);
     }

@@ -1,5 +1,6 @@
 //! The sender's half: who is waited for, and how the wait ends.
 
+use super::probes::OrderedSend;
 use super::reports::Reporter;
 use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
 use crate::app::{SyncEnd, SyncOutcome, SyncRequest};
@@ -37,6 +38,7 @@ pub(super) struct Sync {
     pub(super) admitted: bool,
     /// This member is named in `to`: its own consumption is awaited, not only its copy.
     names_self: bool,
+    pub(super) ordered: Option<OrderedSend>,
 }
 
 /// What became of synchronous sends.
@@ -138,6 +140,7 @@ impl Rsvp {
         self.counters.begun += 1;
         let wire_id = with_level(id, request.level);
         let copies = if subset.is_some() { awaited.len() as u32 } else { 1 };
+        let ordered = OrderedSend::of(msg, self.streams.view(), cx).filter(|_| subset.is_none());
         self.syncs.insert(
             id,
             Sync {
@@ -148,6 +151,7 @@ impl Rsvp {
                 until: request.until,
                 repeat_at: cx.now + self.config.resend_interval,
                 names_self: subset.is_some() || dest == Some(local),
+                ordered,
                 awaited: awaited.clone(),
                 have_it: Vec::new(),
                 acknowledged: Vec::new(),
@@ -268,6 +272,21 @@ impl Rsvp {
         self.finish_if_complete(id, cx);
     }
 
+    /// Handles the answer to a probe. It follows any acknowledgement of `by`, so a member that is
+    /// still awaited has missed the message.
+    pub(super) fn missed(&mut self, by: Uuid, probe: u64, cx: &mut Cx<'_>) {
+        let id = probe as u16 & ID_MASK;
+        let probed = |s: &&mut Sync| s.ordered.is_some_and(|o| o.probe_number(s.wire_id) == probe);
+        let Some(sync) = self.syncs.get_mut(&id).filter(probed) else { return };
+        let Some(at) = sync.awaited.iter().position(|m| *m == by) else { return };
+        sync.failed.push(sync.awaited.remove(at));
+        if sync.token.is_none() {
+            self.unreported_failures.insert(by);
+        }
+        self.counters.failures_told += 1;
+        self.finish_if_complete(id, cx);
+    }
+
     /// The reliable layer knows that the message of this id, and all before it, arrived: at `by`, or
     /// everywhere. That stands in for members of other toolkits, which may have no RSVP.
     pub(super) fn covered(&mut self, wire_id: i16, by: Option<Uuid>, cx: &mut Cx<'_>) {
@@ -326,6 +345,7 @@ impl Rsvp {
             cx.raise(Dir::Down, Event::Unacknowledged(missing));
         }
         for (id, to) in again {
+            self.probe(id, &to, cx);
             self.counters.repeats += to.len() as u64;
             cx.raise(Dir::Down, Event::RepeatSync { id, to });
         }

@@ -1,0 +1,97 @@
+//! Ends the wait for a member that will never receive an ordered message.
+//!
+//! When the sequencer is replaced, members can disagree on the end of its stream. A sender whose
+//! message has come back does not forward it again, so a member that lacks it would never answer.
+//! The sender therefore probes the members that are still missing (docs/wire-extensions.md).
+
+use super::coverage::Coverage;
+use super::flush_payload::{FlushPayload, Positions, Step};
+use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
+use crate::queued::{Filter, Path, Paths};
+use crate::{Cx, Message, Uuid, tag};
+
+/// A synchronous multicast that goes through the sequencer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OrderedSend {
+    /// See [`Message::serial`].
+    serial: u64,
+    /// The number of the view in which it was sent.
+    view: u64,
+}
+
+impl OrderedSend {
+    pub(super) fn of(msg: &Message, view: u64, cx: &Cx<'_>) -> Option<Self> {
+        let ordered = Path::of(msg, msg.is_multicast(), cx) == Path::Ordered;
+        ordered.then_some(Self { serial: msg.serial, view })
+    }
+
+    /// Identifies a probe. The serial number distinguishes sends that reuse an id.
+    pub(super) fn probe_number(self, wire_id: i16) -> u64 {
+        self.serial << 16 | u64::from(wire_id as u16)
+    }
+
+    /// Whether it may still be forwarded to a sequencer.
+    fn is_queued(self, cx: &Cx<'_>) -> bool {
+        let paths = Paths::Only(Path::Ordered);
+        Filter { dest: None, before: self.serial + 1, paths, accepted_only: false }
+            .matches_below(cx)
+    }
+}
+
+/// A probe that has arrived in this turn.
+#[derive(Debug)]
+pub(super) struct Probe {
+    from: Uuid,
+    number: u64,
+    /// A position in the ordered stream that follows the message.
+    position: Coverage,
+}
+
+impl Rsvp {
+    /// Asks `members` whether they have missed the message, if a sequencer was replaced since it
+    /// was sent.
+    pub(super) fn probe(&mut self, wire_id: i16, members: &[Uuid], cx: &mut Cx<'_>) {
+        let sync = self.syncs.get(&(wire_id as u16 & ID_MASK));
+        let Some(send) = sync.and_then(|s| s.ordered) else { return };
+        if !self.streams.term_began_after(send.view) || send.is_queued(cx) {
+            return;
+        }
+        let Some(position) = self.streams.ordered_position(cx) else { return };
+        let number = send.probe_number(wire_id);
+        for member in members {
+            if *member == cx.local() {
+                self.receive_probe(*member, number, &position);
+            } else if tag::flushes(*member) {
+                let step = Step::Probe(position.clone());
+                cx.send_down(FlushPayload { number, step }.message(*member));
+            }
+        }
+    }
+
+    pub(super) fn receive_probe(&mut self, from: Uuid, number: u64, position: &Positions) {
+        if let [(_, seqno)] = position.streams[..]
+            && self.probes.len() < MAX_OUTSTANDING
+        {
+            let position = Coverage::ordered(position.view, seqno);
+            self.probes.push(Probe { from, number, position });
+        }
+    }
+
+    /// At the end of a turn: answers the probes whose message can no longer arrive and is not waiting
+    /// for its acknowledgement. The other probes are dropped; their senders repeat them.
+    pub(super) fn answer_probes(&mut self, cx: &mut Cx<'_>) {
+        for Probe { from, number, position } in core::mem::take(&mut self.probes) {
+            let source = (from, true);
+            if !self.streams.has_delivered(source, &position, cx)
+                || self.answering.owes(source, number as i16)
+            {
+                continue;
+            }
+            if from == cx.local() {
+                self.missed(from, number, cx);
+            } else if cx.is_member(from) {
+                cx.send_down(FlushPayload { number, step: Step::Missed }.message(from));
+            }
+        }
+    }
+}
