@@ -202,7 +202,7 @@ impl Protocol for Rsvp {
             // The calls of the application are withdrawn one by one after this event.
             (Dir::Down, Event::Closing) => self.close_flushes(cx),
             (Dir::Down, Event::Disconnect) => {
-                self.close(cx);
+                self.disconnect(cx);
                 self.close_flushes(cx);
             }
             (Dir::Down, Event::Withdraw { op, cause })

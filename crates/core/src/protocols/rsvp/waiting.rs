@@ -355,7 +355,8 @@ impl Rsvp {
     }
 
     pub(super) fn finish_if_complete(&mut self, id: u16, cx: &mut Cx<'_>) {
-        let complete = |s: &Sync| s.awaited.is_empty() && s.unadmitted == 0;
+        // Copies that are still queued when nobody is awaited are for members that have left.
+        let complete = |s: &Sync| s.awaited.is_empty() && (s.admitted || s.unadmitted == 0);
         if self.syncs.get(&id).is_some_and(complete) {
             self.finish(id, SyncEnd::Complete, cx);
         }
@@ -394,6 +395,19 @@ impl Rsvp {
             cx.raise(Dir::Up, Event::RoomAgain);
         }
         Some(sync)
+    }
+
+    /// The member leaves: admitted sends end with their outcome so far, the others are withdrawn.
+    pub(super) fn disconnect(&mut self, cx: &mut Cx<'_>) {
+        let syncs: Vec<_> = self.syncs.iter().map(|(id, s)| (*id, s.op, s.admitted)).collect();
+        for sync in syncs {
+            match sync {
+                (_, Some(op), false) => {
+                    cx.raise(Dir::Down, Event::Withdraw { op, cause: Withdrawal::Closed });
+                }
+                (id, ..) => self.finish(id, SyncEnd::Closed, cx),
+            }
+        }
     }
 
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
