@@ -215,7 +215,7 @@ pub enum Event {
     Exclude(Vec<Uuid>),
     /// Up, from reliable multicast: this member asks for multicasts that are gone here.
     AskedForStable(Uuid),
-    /// Up and down, from GMS: this member has asked to leave.
+    /// Up and down, from GMS: this member has asked to leave. Up only, if another leaver reports that.
     Leaves(Uuid),
     /// Down, from the entry layer to COUNTER: something is asked of a counter.
     Counter(CounterCall),
@@ -407,6 +407,8 @@ pub enum Query {
     Offers(Service),
     /// For whom does the agreement wait, whether the view is primary? (PRIMARY)
     PrimaryAwaits,
+    /// Which members have left and still count in a view that this member must succeed? (PRIMARY)
+    Resigned,
 }
 
 /// The answer to a [`Query`].
@@ -425,7 +427,7 @@ pub enum Answer {
     MergeRunning(bool),
     /// To `Suspects`.
     Suspicions(Vec<Suspicion>),
-    /// To `PrimaryAwaits`.
+    /// To `PrimaryAwaits` and `Resigned`.
     Members(Vec<Uuid>),
     /// To `Stability`.
     Stability(StabilityGauge),

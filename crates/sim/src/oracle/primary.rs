@@ -202,8 +202,10 @@ fn broken_chain(h: &History) -> Vec<Violation> {
         let before = if two_chains { related } else { last };
         // Who is in the view agreed to it as a member, also if it left before the last of them agreed.
         let installed = first_installed(h, next.id).unwrap_or(*at);
-        let base =
-            voters(before, |m| !left_before(&m, if next.contains(m) { installed } else { *at }));
+        let base = voters(before, |m| match next.contains(m) {
+            true => !h.life_of(m).is_some_and(|l| has_resigned(h, l, installed)),
+            false => !left_before(&m, *at),
+        });
         let stay = base.iter().filter(|m| next.contains(**m)).count();
         tally::checked("P2", 1);
         if next.id.id <= before.id.id || (!may_succeed(h, &base, &next.members) && !base.is_empty())
@@ -279,6 +281,12 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
     let of_survivors: Vec<usize> =
         alive.iter().filter_map(|l| chains.at(*l, h.facts[rest].at)).collect();
     of_survivors.windows(2).any(|pair| pair[0] != pair[1]).then_some(Limit::QuorumRestart)
+}
+
+/// A member that is closing keeps its vote until its accepted messages have arrived.
+fn has_resigned(h: &History, life: Life, end: usize) -> bool {
+    let leaving = |w: &What| matches!(w, What::Trace(Trace::Membership { state: "leaving" }));
+    h.facts_of(life).any(|(i, f)| i < end && leaving(&f.what))
 }
 
 fn has_asked_to_leave(h: &History, life: Life, end: usize) -> bool {
@@ -414,9 +422,20 @@ mod tests {
         let mut h = together();
         says(&mut h, A, 3, A, 1);
         push(&mut h, B, What::LeaveAsked);
+        push(&mut h, B, What::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
         says(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
+    }
+
+    #[test]
+    fn a_closing_member_that_has_not_resigned_counts_in_p2() {
+        let mut h = together();
+        says(&mut h, A, 3, A, 1);
+        push(&mut h, B, What::LeaveAsked);
+        install(&mut h, A, 4, A, &[A, B]);
+        says(&mut h, A, 4, A, 1);
+        assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
 
     #[test]

@@ -12,7 +12,9 @@ use super::{ACKS, BUNDLE, Gms, Role};
 use crate::protocols::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{Address, Flags, SeqnoPair};
-use crate::{Answer, Cx, Digest, Dir, DropReason, Event, Query, Time, Uuid, View, ViewId, tag};
+use crate::{
+    Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Uuid, View, ViewId, tag,
+};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -308,7 +310,13 @@ impl Gms {
     }
 
     /// LEAVE_REQ: of the leaver itself, or passed on by a member that knows of it.
-    pub(super) fn receive_leave(&mut self, src: Uuid, h: &GmsHeader, cx: &mut Cx<'_>) {
+    pub(super) fn receive_leave(
+        &mut self,
+        src: Uuid,
+        h: &GmsHeader,
+        msg: &Message,
+        cx: &mut Cx<'_>,
+    ) {
         let Some(leaver) = h.member.as_ref().and_then(Address::uuid) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
@@ -320,6 +328,13 @@ impl Gms {
         };
         let leads = latest.coordinator() == cx.local() || self.acts(cx.local());
         let (installed, stays) = (self.is_member(leaver), latest.contains(leaver));
+        if leaver == src && (installed || stays || self.excluded.contains(&src)) {
+            let local = cx.local();
+            let resigned = payload::read_members(&msg.body).unwrap_or_default();
+            for m in resigned.into_iter().filter(|m| *m != local) {
+                cx.raise(Dir::Up, Event::Leaves(m));
+            }
+        }
         if !stays {
             self.requests.withdraw_join(leaver);
             if installed || self.excluded.contains(&leaver) {

@@ -9,7 +9,7 @@
 
 use super::payload::{self, LeaveNotice};
 use super::{Gms, LEAVE, Role};
-use crate::{AppEvent, Cx, DropReason, Message, Time, Uuid, tag};
+use crate::{Answer, AppEvent, Cx, DropReason, Message, Query, Time, Uuid, tag};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -109,7 +109,7 @@ impl Gms {
         leave.step = Step::Asked { of, again_at, fanout: 2 };
         leave.give_up_at = leave.deadline.min(cx.now + self.config.leave_timeout);
         leave.told.insert(of);
-        cx.send_down(payload::leave_request(of, cx.local()));
+        send_request(of, payload::leave_request, cx);
         self.arm_leave_timer(cx);
     }
 
@@ -132,7 +132,7 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         let step = leave.step;
         if leave.told.insert(leaver) {
-            cx.send_down(payload::leave_request(leaver, local));
+            send_request(leaver, payload::leave_request, cx);
         }
         if !matches!(step, Step::Asked { .. }) && self.successor(local).is_none() {
             self.let_leavers_go(cx);
@@ -262,9 +262,21 @@ impl Gms {
         let Role::Leaving(leave) = &mut self.role else { return };
         for m in targets {
             leave.told.insert(m);
-            cx.send_down(payload::leave_retry(m, local));
+            send_request(m, payload::leave_retry, cx);
         }
     }
+}
+
+/// Sends this member's leave request to `to`, built by `plain` unless it has earlier leaves to report.
+/// This member may be the only one that knows of those, and PRIMARY would count them as crashes.
+fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
+    let request = match cx.ask_above(&Query::Resigned) {
+        Some(Answer::Members(resigned)) if !resigned.is_empty() && tag::votes(to) => {
+            payload::leave_with_resigned(to, cx.local(), &resigned)
+        }
+        _ => plain(to, cx.local()),
+    };
+    cx.send_down(request);
 }
 
 /// Tells `to` that this member needs no further answer. Java members are not told.

@@ -291,7 +291,7 @@ impl Gms {
             // Whether the joiner will ask for state is no business of the membership.
             GmsKind::JoinReq | GmsKind::JoinReqWithState => self.receive_join(src, h, cx),
             GmsKind::JoinRsp => self.receive_join_answer(src, msg, cx),
-            GmsKind::LeaveReq => self.receive_leave(src, h, cx),
+            GmsKind::LeaveReq => self.receive_leave(src, h, msg, cx),
             GmsKind::LeaveRsp => self.receive_leave_answer(src, msg, cx),
             GmsKind::View => self.receive_view(src, msg, cx),
             GmsKind::ViewAck => self.receive_ack(src, cx),

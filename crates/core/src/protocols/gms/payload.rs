@@ -74,6 +74,20 @@ pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, flags)
 }
 
+/// The request of `leaver`, with the members that it knows to have left (docs/wire-extensions.md).
+pub(super) fn leave_with_resigned(to: Uuid, leaver: Uuid, resigned: &[Uuid]) -> Message {
+    let mut request = leave_retry(to, leaver);
+    request.wire.body = member_list(resigned);
+    request
+}
+
+fn member_list(members: &[Uuid]) -> Body {
+    let list: Vec<wire::Address> = members.iter().map(|m| (*m).into()).collect();
+    let mut b = BytesMut::new();
+    encode_addrs(Some(&list), &mut b);
+    Body::bytes(b.freeze())
+}
+
 /// The payload of a LEAVE_RSP between rgroups members that is not an answer (docs/wire-extensions.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaveNotice {
@@ -160,10 +174,7 @@ pub(super) fn view_inquiry(to: Uuid, ours: ViewId) -> Message {
 /// Asks the coordinator of a subgroup to take part in merge `id`.
 pub(super) fn merge_request(to: Uuid, id: &MergeId, leader: Uuid, members: &[Uuid]) -> Message {
     let h = GmsHeader { member: Some(leader.into()), ..of_merge(GmsKind::MergeReq, id) };
-    let list: Vec<wire::Address> = members.iter().map(|m| (*m).into()).collect();
-    let mut b = BytesMut::new();
-    encode_addrs(Some(&list), &mut b);
-    message(Some(to), h, Body::bytes(b.freeze()), Flags::OOB)
+    message(Some(to), h, member_list(members), Flags::OOB)
 }
 
 /// Contributes a subgroup to merge `id`. The digest names its members: whoever reads it must not

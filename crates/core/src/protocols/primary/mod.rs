@@ -313,6 +313,9 @@ impl Protocol for Primary {
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
         match q {
             Query::PrimaryAwaits => Some(Answer::Members(self.awaited())),
+            Query::Resigned => {
+                Some(Answer::Members(self.record.resigned.iter().copied().collect()))
+            }
             _ => None,
         }
     }
