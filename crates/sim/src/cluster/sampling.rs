@@ -5,7 +5,7 @@ use crate::connections::Life;
 use crate::history::What;
 use rgroups_core::event::{Answer, WindowGauge};
 use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::{Pool, Query, Stack, Uuid};
+use rgroups_core::{Pool, Query, Stack, Trace, Uuid};
 
 impl Cluster {
     pub(super) fn sample_and_plan_next(&mut self) {
@@ -72,6 +72,14 @@ impl Cluster {
         else {
             return Vec::new();
         };
+        // Traces are read after the turn, so the purge may precede a view of the same turn. Members
+        // that this view brings back were not members then.
+        let precedes_view = || {
+            !self.history.facts_of(life).any(|(_, f)| {
+                matches!(f.what, What::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
+            })
+        };
+        let returns_later = |m: Uuid| view.reunites(local, m) && precedes_view();
         let others = running.filter(|p| p.life != life);
         others
             .filter_map(|p| {
@@ -85,7 +93,8 @@ impl Cluster {
                     Some(Answer::Digest(d)) => d.get(of)?.delivered,
                     _ => return None,
                 };
-                (common && has < upto).then(|| (stack.local(), has))
+                (common && has < upto && !returns_later(stack.local()))
+                    .then(|| (stack.local(), has))
             })
             .collect()
     }
