@@ -139,7 +139,8 @@ fn flags_do_not_hide_that_a_message_was_not_acknowledged() {
 /// Only a stack without flow control lets an rgroups sender exceed the limit.
 #[test]
 fn what_is_dropped_over_the_inbound_limit_is_reported_at_both_ends() {
-    const COUNT: u64 = 400;
+    // 40 MB, twice what the receiver reserves for one sender.
+    const COUNT: u64 = 800;
     let config = Config::from_plan(config(Kind::InProcess).plan().clone().without("UFC"));
     let mut a = common::join(&config, "A");
     let builder = Channel::builder(config).name("B").inbound_limit(1_000);
