@@ -375,8 +375,8 @@ pub enum Query {
     DeliveredAhead,
     /// How far were the last members delivered that have left, the latest first? (reliable multicast)
     FormerMembers,
-    /// The last sequence number that the given member used before the installed merged view.
-    /// (reliable multicast, with view synchrony; `Answer::Number`)
+    /// The last sequence number that a member of another subgroup used before the installed merged
+    /// view. Without view synchrony it is a lower bound. (reliable multicast; `Answer::Number`)
     MergeBoundary(Uuid),
     /// How large a state may be? (state transfer)
     StateLimit,

@@ -56,7 +56,7 @@ fn trust(h: &History) -> Vec<Trust> {
     all
 }
 
-/// The chains of primary views. A view with no member of an earlier primary view begins a new chain.
+/// The chains of primary views. Restarted processes can begin a new one; see [`parent`].
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
     trust: Vec<Trust>,
@@ -67,9 +67,7 @@ impl Chains {
         let formed = formed(h);
         let mut by_view = BTreeMap::new();
         for (i, (_, view)) in formed.iter().enumerate() {
-            let related = |v: &View| v.members.iter().any(|m| view.contains(*m));
-            let parent = formed[..i].iter().rfind(|(_, v)| related(v));
-            by_view.insert(view.id, parent.map_or(i, |(_, v)| by_view[&v.id]));
+            by_view.insert(view.id, parent(h, &formed, i).map_or(i, |v| by_view[&v.id]));
         }
         Self { by_view, trust: trust(h) }
     }
@@ -81,11 +79,24 @@ impl Chains {
     }
 }
 
-/// When a quorum of processes began anew, none of which was in a primary view before.
+/// The primary view that `formed[i]` continues: the latest one with which it shares a member.
+///
+/// It continues none if restarted processes completed a static quorum that shares no member with a
+/// later primary view.
+fn parent<'a>(h: &History, formed: &[(usize, &'a View)], i: usize) -> Option<&'a View> {
+    let (earlier, view) = (&formed[..i], formed[i].1);
+    let at = earlier.iter().rposition(|(_, v)| v.members.iter().any(|m| view.contains(*m)))?;
+    let veterans = voters(view, |m| earlier.iter().any(|(_, v)| v.contains(m)));
+    let forks = h.primary.policy == PrimaryPolicy::StaticQuorum
+        && at + 1 < i
+        && (veterans.len() + 1..=view.members.len()).contains(&(h.primary.quorum as usize));
+    (!forks).then_some(earlier[at].1)
+}
+
+/// When restarted processes first began a new chain of primary views.
 pub(super) fn began_anew(h: &History) -> Option<Time> {
     let formed = formed(h);
-    let knows = |i: usize, m: &Uuid| formed[..i].iter().any(|(_, v)| v.contains(*m));
-    let new = (1..formed.len()).find(|i| !formed[*i].1.members.iter().any(|m| knows(*i, m)))?;
+    let new = (1..formed.len()).find(|i| parent(h, &formed, *i).is_none())?;
     Some(h.facts[formed[new].0].at)
 }
 
@@ -186,8 +197,7 @@ pub(super) fn refusals(h: &History) -> Vec<(Life, Time, Time)> {
 }
 
 /// P2: each primary view has a greater number than the one before, and enough of its members that did
-/// not leave to satisfy the policy. Where a quorum of processes begins anew, and none of them was
-/// ever in a primary view, a new chain begins.
+/// not leave to satisfy the policy. The first view of a new chain has no predecessor.
 fn broken_chain(h: &History) -> Vec<Violation> {
     let formed = formed(h);
     let left_before =
@@ -195,8 +205,10 @@ fn broken_chain(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     for (i, pair) in formed.windows(2).enumerate() {
         let [(last_at, last), (at, next)] = pair else { continue };
-        let shares = |v: &View| next.members.iter().any(|m| v.contains(*m));
-        let Some((_, related)) = formed[..=i].iter().rfind(|(_, v)| shares(v)) else { continue };
+        let Some(related) = parent(h, &formed, i + 1) else {
+            tally::violates("P2", false, Some(Limit::QuorumRestart));
+            continue;
+        };
         // Beside a new chain the old one may go on.
         let two_chains = began_anew(h).is_some_and(|since| since <= h.facts[*last_at].at);
         let before = if two_chains { related } else { last };
@@ -394,6 +406,24 @@ mod tests {
         install(&mut h, B, 0, B, &[B, C]);
         says(&mut h, B, 0, B, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
+    }
+
+    #[test]
+    fn only_a_static_quorum_that_needs_restarted_processes_begins_a_new_chain() {
+        use PrimaryPolicy::{KeepMajority, StaticQuorum};
+        let restarted = Uuid::new(7, 7);
+        let first = view(3, A, &[A, B, C]);
+        let second = view(4, A, &[A, B]);
+        let stale = View::new(4, id(C), [id(C), restarted]);
+        let formed = [(0, &first), (1, &second), (2, &stale)];
+        for (policy, quorum, begins) in
+            [(StaticQuorum, 2, true), (StaticQuorum, 1, false), (KeepMajority, 2, false)]
+        {
+            let mut h = together();
+            (h.primary.policy, h.primary.quorum) = (policy, quorum);
+            assert_eq!(parent(&h, &formed, 2).is_none(), begins, "{policy:?} {quorum}");
+            assert!(parent(&h, &[formed[0], formed[2]], 1).is_some());
+        }
     }
 
     #[test]

@@ -147,7 +147,7 @@ impl Protocol for Rsvp {
         let Some(sync) = self.syncs.get_mut(&id) else { return };
         sync.admitted(cx.now + self.config.resend_interval);
         sync.unadmitted = sync.unadmitted.saturating_sub(1);
-        if sync.until.is_some_and(|at| at <= cx.now) {
+        if !sync.awaited.is_empty() && sync.until.is_some_and(|at| at <= cx.now) {
             return self.finish(id, SyncEnd::TimedOut, cx);
         }
         self.finish_if_complete(id, cx);
@@ -237,6 +237,10 @@ impl Protocol for Rsvp {
     }
 
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
+        // A member that has left has no view, so every sender would look like one that is gone.
+        if cx.group().view.is_none() {
+            return;
+        }
         self.answer_what_is_in_order(cx);
         self.answer_probes(cx);
         self.answer_asks(cx);

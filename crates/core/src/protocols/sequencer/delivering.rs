@@ -136,15 +136,21 @@ impl Delivering {
             true => view.subgroups.iter().all(|subgroup| subgroup.id != before.id),
             false => view.id.id.saturating_sub(before.id.id) > 1,
         };
-        let any_new = |src: Uuid, messages: &[Message]| {
-            let mut origins = messages.iter().filter_map(|m| origin(src, m));
-            origins.any(|(sender, seqno)| view.contains(sender) && !self.seen.has(sender, seqno))
-        };
+        let held = self.new_authors(before.coordinator(), &self.beyond);
+        skipped && held.chain(self.early_authors(view, local)).any(|m| view.contains(m))
+    }
+
+    /// The authors of the undelivered `messages` that `by` has ordered.
+    fn new_authors(&self, by: Uuid, messages: &[Message]) -> impl Iterator<Item = Uuid> {
+        let origins = messages.iter().filter_map(move |m| origin(by, m));
+        origins.filter(|(author, seqno)| !self.seen.has(*author, *seqno)).map(|(author, _)| author)
+    }
+
+    /// The authors of what the sequencer of `view` ordered before this member installed it.
+    fn early_authors(&self, view: &View, local: Uuid) -> impl Iterator<Item = Uuid> {
         let next = view.coordinator();
         let early = self.early.get(&next).filter(|_| view.together(local, next));
-        skipped
-            && (any_new(before.coordinator(), &self.beyond)
-                || early.is_some_and(|messages| any_new(next, messages)))
+        self.new_authors(next, early.map_or(&[], Vec::as_slice))
     }
 
     /// Whether `m` was the sequencer in an earlier view and is not in the installed one.
@@ -268,8 +274,9 @@ impl Sequencer {
         let beyond = core::mem::take(&mut self.delivering.beyond);
         let before = before.unwrap_or(view);
         let src = before.coordinator();
-        let senders: BTreeSet<Uuid> =
+        let mut senders: BTreeSet<Uuid> =
             beyond.iter().filter_map(|m| Some(origin(src, m)?.0)).collect();
+        senders.extend(self.delivering.early_authors(view, cx.local()));
         let mut of: Vec<Uuid> =
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
         of.extend(cuts_stream_short(before, view, cx.local()).then_some(src));
@@ -290,7 +297,15 @@ impl Sequencer {
             // What it ordered for the other side of a merge was delivered there before this view.
             if let Some(Answer::Number(last)) = cx.ask_below(&Query::MergeBoundary(src)) {
                 let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
-                messages.extract_if(.., before).for_each(|m| settle(src, m.receipt, cx));
+                for m in messages.extract_if(.., before) {
+                    let seen = |(of, own)| self.delivering.seen.has(of, own);
+                    if let Some(n) = multicast_number(&m)
+                        && !origin(src, &m).is_some_and(seen)
+                    {
+                        cx.raise(Dir::Up, Event::skipped(src, n));
+                    }
+                    settle(src, m.receipt, cx);
+                }
             }
             if src == next {
                 self.deliver_all(src, messages, cx);

@@ -9,7 +9,7 @@ use crate::protocols::flow::RefusedWhole;
 use crate::row::{Account, Order, message_of};
 use crate::wire::header::SequencerKind;
 use crate::wire::{self, Body, Encode, ProtId, Wrapped};
-use crate::{Answer, Cx, Message, Query, Row, RowFlow, Uuid, tag};
+use crate::{Answer, Cx, Dir, Event, Message, Query, Row, RowFlow, Uuid, tag};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 
@@ -87,6 +87,7 @@ impl Sequencer {
             };
             let (receipt, wrapping) =
                 (row.account.receipt(&payload), (payload.len() - inner.len()) as u32);
+            let unwanted = sender == cx.local() && self.own.is_unwanted(seqno);
             let news = self.is_news(sender, seqno, false, false, cx);
             let continues = |r: &Row| {
                 (r.src, r.account.wrapping) == (sender, wrapping)
@@ -94,6 +95,9 @@ impl Sequencer {
             };
             if let Some(over) = run.take_if(|r| !news || !continues(r)) {
                 self.uniform.deliver_row(over, cx);
+            }
+            if unwanted {
+                cx.raise(Dir::Up, Event::skipped(row.src, first.wrapping_add(i)));
             }
             if !news {
                 settle(row.src, receipt, cx);

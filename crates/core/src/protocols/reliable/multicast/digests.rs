@@ -26,9 +26,11 @@ impl ReliableMulticast {
                 }
             }
             Event::MergeDigest(d) => {
+                self.merged_at.clear();
                 for (m, pair) in d.iter() {
                     self.take_back(&[m], cx);
                     let pair = self.repair.boundary_of(m, cx.group()).unwrap_or(pair);
+                    self.merged_at.insert(m, pair.delivered);
                     let pair = self.heard.resumed(m, pair);
                     let behind = |s: &Sender| pair.delivered.wrapping_sub(s.window.delivered()) > 0;
                     if self.senders.get(&m).is_none_or(behind) {
@@ -112,6 +114,8 @@ impl ReliableMulticast {
         self.unfinished.enter(v, cx.local());
         if v.is_merge() {
             self.repeat_unfinished(cx);
+        } else {
+            self.merged_at.clear();
         }
         self.watch_own_window(cx);
         self.expect_acks(v, cx);

@@ -61,6 +61,8 @@ pub struct ReliableMulticast {
     heard: Heard,
     /// Per sender, the highest number that anybody had at the last stability.
     stable_received: BTreeMap<Uuid, i64>,
+    /// Where the installed view, if it is a merge, resumed the streams of the other subgroups.
+    merged_at: BTreeMap<Uuid, i64>,
     resent: Resent,
     served: Served,
     repair: Repair,
@@ -129,6 +131,7 @@ impl ReliableMulticast {
             phase: Phase::Joining(Early::default()),
             heard: Heard::default(),
             stable_received: BTreeMap::new(),
+            merged_at: BTreeMap::new(),
             resent: Resent::default(),
             served: Served::default(),
             repair: Repair::default(),
@@ -324,9 +327,7 @@ impl Protocol for ReliableMulticast {
                 let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
                 Some(Answer::DeliveredAhead(ahead))
             }
-            Query::MergeBoundary(of) => {
-                self.repair.boundary_of(*of, group).map(|pair| Answer::Number(pair.delivered))
-            }
+            Query::MergeBoundary(of) => self.merged_at.get(of).copied().map(Answer::Number),
             Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
             Query::Unsent => self.unsent(group).map(Answer::Rest),
