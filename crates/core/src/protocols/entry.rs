@@ -464,7 +464,10 @@ impl Entry {
                 self.refuse_waiting(call, cx);
             }
             (_, Some(claim)) if claim.must_leave() && self.state == State::Open => {
-                // A minority is not to go on sending.
+                // A minority must stop sending, so the leave does not wait for queued messages.
+                if let Some(unsent) = self.unsent(cx) {
+                    cx.tell(AppEvent::Undelivered { by: unsent.by });
+                }
                 self.leave(cx);
             }
             _ => self.retry(cx),

@@ -86,6 +86,8 @@ limits! {
     IncompleteProvider = "incomplete-state-provider",
     /// The member was waiting for a state, which holds back its multicasts and views.
     HeldBackByState = "delivery-during-a-state-transfer",
+    /// The response to a failed state request was taken as the response to the next one.
+    LateStateResponse = "late-state-response",
     /// With `minority="leave"`, the member closed its channel outside the primary view.
     LeavingMinority = "leaving-a-minority",
     /// Half or more of the last primary view crashed.

@@ -104,13 +104,12 @@ impl Fetch<'_> {
         }
     }
 
-    /// The moments between call and end at which that member was asked.
-    fn asked(&self, h: &History, provider: Life) -> Vec<usize> {
+    /// The moments between `since` and the end of the call at which that member was asked.
+    fn asked(&self, h: &History, provider: Life, since: usize) -> Vec<usize> {
         let end = self.ended.map_or(usize::MAX, |(i, _)| i);
         let reader = h.id(self.by);
         let asked = h.facts_of(provider).filter(|(i, f)| {
-            (self.began..end).contains(i)
-                && matches!(f.what, What::StateRequested(by) if by == reader)
+            (since..end).contains(i) && matches!(f.what, What::StateRequested(by) if by == reader)
         });
         asked.map(|(i, _)| i).collect()
     }
@@ -161,9 +160,14 @@ fn known(h: &History, l: Life, until: usize) -> Vec<MessageId> {
 /// I2: the state is what its provider knew when it was asked.
 fn another_cut(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     let (provider, taken) = (fetch.provider(h)?, fetch.taken?);
-    let asked = fetch.asked(h, provider);
-    tally::checked("I2", 1);
-    if asked.iter().any(|i| known(h, provider, *i) == taken) {
+    let answers =
+        |since| fetch.asked(h, provider, since).iter().any(|i| known(h, provider, *i) == taken);
+    // The unbroken series of earlier calls of this member that ended without a state.
+    let earlier = fetches(h).into_iter().filter(|f| f.by == fetch.by && f.began < fetch.began);
+    let failed = earlier.rev().take_while(|f| f.taken.is_none()).last();
+    let holds = answers(fetch.began);
+    let late = !holds && failed.is_some_and(|f| answers(f.began));
+    if !tally::violates("I2", holds, late.then_some(Limit::LateStateResponse)) {
         return None;
     }
     let text = format!("{} did not know just that when it was asked", h.name(provider));
@@ -192,7 +196,10 @@ fn gap(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     let rest = h.phase(Phase::AtRest)?;
     let provider = fetch.provider(h)?;
     let taken = fetch.taken?;
-    let cut = fetch.asked(h, provider).into_iter().find(|i| known(h, provider, *i) == taken)?;
+    let cut = fetch
+        .asked(h, provider, fetch.began)
+        .into_iter()
+        .find(|i| known(h, provider, *i) == taken)?;
     let both = [fetch.by, provider];
     if both.iter().any(|l| h.departure_of(*l).is_some_and(|i| i < rest)) {
         return None;

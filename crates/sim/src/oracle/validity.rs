@@ -10,6 +10,7 @@ use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
+use rgroups_core::protocols::primary::Minority;
 use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
 
@@ -148,6 +149,9 @@ impl<'a> Promises<'a> {
             let end = h.end_of(life)?;
             let reported = h.facts_of(life).any(|(_, f)| matches!(f.what, What::Undelivered(_)));
             let limit = match h.facts[end].what {
+                What::Left { .. } if end == asked && h.primary.minority == Minority::Leave => {
+                    Some(Limit::LeavingMinority)
+                }
                 What::Left { confirmed } => {
                     (reported || !confirmed).then_some(Limit::IncompleteClose)
                 }

@@ -2,6 +2,7 @@
 //! repetitions, no request for what cannot be had, no packet that is too large.
 
 use super::faults::{Faults, by};
+use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Life;
 use crate::history::{History, MessageId, Phase, What};
@@ -106,7 +107,9 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut due, mut again) = (0, 0);
-    // Senders whose NO_FC messages have overrun the NAKACK4 window of a receiver.
+    let transfers = Transfers::of(h);
+    let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
+    // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
     let mut across_joins = AcrossJoins::default();
     let counted = |exempt: bool| {
@@ -122,8 +125,15 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
                 current.insert(life, v);
                 joined.entry(h.id(life)).or_insert(f.at);
             }
+            What::Trace(Trace::Control { to: None, .. }) => {
+                last_control.insert(h.id(life), f.at);
+            }
             What::Trace(Trace::Dropped { why: DropReason::OverLimit, from: Some(sender) })
-                if c.windows.is_some() && h.no_fc_bytes(*sender) > 0 =>
+                if c.windows.is_some()
+                    && (h.no_fc_bytes(*sender) > 0
+                        || last_control
+                            .get(sender)
+                            .is_some_and(|at| f.at.since(*at) < BEGINNING)) =>
             {
                 overran.insert(*sender);
             }
@@ -149,7 +159,9 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             }
             What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
-                again += counted(begins || is_older(&before, *of, Some(*to), *seqno));
+                // A synchronous send is repeated while a state transfer delays its acknowledgement.
+                let held = h.life_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
+                again += counted(begins || held || is_older(&before, *of, Some(*to), *seqno));
             }
             What::Trace(Trace::Retransmitted { to: None, of, seqno }) => {
                 let begins = !joined.keys().all(has_joined);

@@ -124,11 +124,16 @@ fn execute(c: &Configuration, keep_lines: bool) -> Cluster {
     run.cluster
 }
 
+/// The size of the multicasts of the final round, which exhaust each sender's credit twice.
+fn final_size(c: &Configuration) -> usize {
+    usize::try_from(c.tuning.max_credits / 5).unwrap_or(10_000)
+}
+
 fn conditions(c: &Configuration) -> Conditions {
     Conditions {
         max_credits: c.tuning.max_credits,
         stable_max_bytes: c.tuning.stable_max_bytes,
-        largest_message: c.largest as u64 + 200,
+        largest_message: c.largest.max(final_size(c)) as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
         calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
@@ -294,7 +299,7 @@ impl Run {
             self.cluster.fetch_state(last, None, Duration::from_secs(30));
         }
         let first = self.cluster.history().messages.len();
-        let size = usize::try_from(c.tuning.max_credits / 5).unwrap_or(10_000);
+        let size = final_size(c);
         for round in 0..10 {
             for from in &names {
                 let _ = self.cluster.send(from, &Outgoing::new(None, size));

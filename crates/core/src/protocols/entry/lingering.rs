@@ -94,7 +94,7 @@ impl Entry {
         self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);
     }
 
-    fn unsent(&self, cx: &Cx<'_>) -> Option<Rest> {
+    pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Rest> {
         let below = rest_below(&Query::Unsent, cx);
         let Some(first) = self.waiting.values().flatten().next() else { return below };
         let by = self.room_for(&first.msg, cx).limited_by;

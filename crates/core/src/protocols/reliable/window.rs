@@ -16,6 +16,7 @@ use crate::event::{WindowGauge, WindowKind};
 use crate::row::{Order, Row, message_of};
 use crate::wire::{self, Flags, ProtId, SeqnoPair};
 use crate::{DropReason, Message, Time, Uuid};
+use alloc::vec::Vec;
 
 /// How far ahead of what is delivered a number may be.
 pub(crate) const MAX_AHEAD: i64 = 1 << 20;
@@ -281,6 +282,22 @@ impl Window {
         let beyond = 1..=self.received.wrapping_sub(self.delivered);
         let mut slots = beyond.filter_map(|i| self.slots.get(self.delivered.wrapping_add(i)));
         slots.any(|s| matches!(s, Slot::Delivered(_) | Slot::Spent))
+    }
+
+    /// The undelivered ranges below messages that were delivered out of order. Each range excludes its
+    /// first number and includes its second.
+    pub(crate) fn overtaken(&self) -> Vec<(i64, i64)> {
+        let mut ranges = Vec::new();
+        let mut after = self.delivered;
+        for i in 1..=self.received.wrapping_sub(self.delivered) {
+            let seqno = self.delivered.wrapping_add(i);
+            if matches!(self.slots.get(seqno), Some(Slot::Delivered(_) | Slot::Spent)) {
+                let last = seqno.wrapping_sub(1);
+                ranges.extend((after != last).then_some((after, last)));
+                after = seqno;
+            }
+        }
+        ranges
     }
 
     /// Whether the out-of-band message `seqno` waits.

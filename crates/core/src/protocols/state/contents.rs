@@ -141,10 +141,11 @@ impl Contents {
         }
     }
 
-    /// A copy that claims nothing beyond `digest` for the senders that it names.
-    pub(super) fn capped(&self, digest: &Digest) -> Self {
+    /// A copy that claims nothing beyond `digest` for `members`. The gaps of former members are final
+    /// and recorded, so their out-of-band messages beyond the digest stay listed.
+    pub(super) fn capped(&self, digest: &Digest, members: &[Uuid]) -> Self {
         let mut capped = self.clone();
-        for (m, pair) in digest.iter() {
+        for (m, pair) in digest.iter().filter(|(m, _)| members.contains(m)) {
             if let Some(stream) = capped.streams.get_mut(&m) {
                 stream.highest = stream.highest.min(pair.delivered);
             }

@@ -163,7 +163,7 @@ impl StateTransfer {
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.tell(AppEvent::StateRequested { request, by: *requester });
             let digest = self.contained.added_to(history.digest_for(*requester, wanted));
-            let contents = Some(self.contained.contents.capped(&digest));
+            let contents = Some(self.contained.contents.capped(&digest, cx.group().members()));
             let cut = Cut { digest, applied: self.contained.applied.numbers(), contents };
             *step = Step::Asked { request, cut };
         }

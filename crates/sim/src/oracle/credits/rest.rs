@@ -1,7 +1,7 @@
 //! E2, E4 and E6: the two halves of every account at rest.
 //!
 //! Nothing is on its way then, so what the sender has and what the receiver has not granted add up
-//! to the maximum, with four exceptions. All come from the moment at which an account begins: the
+//! to the maximum, with five exceptions. Four come from the moment at which an account begins: the
 //! two ends see it at different times, and what is on its way then is seen by one of them as part of
 //! the old account and by the other as part of the new one. JGroups' messages do not say to which
 //! view they belong, so no receiver can tell.
@@ -15,6 +15,7 @@
 //! - *Messages that were charged after the account began at the sender and before it began at the
 //!   receiver*, which may have skipped them or counted them in its old account.
 //! - *Grants that were lost, or arrived before the account began at the sender.*
+//! - *Multicasts that the receiver skipped at a merge*, although the view lists the pair in one subgroup.
 //!
 //! Too much is gone as soon as the sender has the maximum; too little is healed by the first credit
 //! request (DECISIONS of flow control: `docs/decisions/008`), so neither grows.
@@ -26,7 +27,7 @@ use super::meter::{Meter, cost_between};
 use crate::connections::Life;
 use crate::history::History;
 use rgroups_core::event::CreditAccount;
-use rgroups_core::{Pool, Time};
+use rgroups_core::{Pool, Time, View};
 use std::collections::BTreeMap;
 
 /// Both ends of an account.
@@ -78,7 +79,7 @@ pub(super) fn check(
         found.push(Violation::new("E2", text));
     }
     let early = cost_between(meter.sent(pool, p.sender, receiver), begun.sender, begun.receiver);
-    let less = early + lost_grants(grants, &begun);
+    let less = early + lost_grants(grants, &begun) + skipped_at_merge(h, meter, p, &begun);
     if violates("E4", sum >= mine.max, sum + less >= mine.max) {
         let text = format!("{parts} is below {}, and only {less} can be explained", mine.max);
         found.push(Violation::new("E4", text));
@@ -124,6 +125,25 @@ fn in_flight(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64
         }
     }
     by_cost.iter().map(|(cost, n)| cost * n.surplus.min(n.outstanding).max(0) as u64).sum()
+}
+
+/// The multicasts that were outstanding when the receiver entered a merged view after missing at least
+/// two views of its subgroup. It cannot rule out that it was excluded meanwhile, so it skips them.
+fn skipped_at_merge(h: &History, meter: &Meter<'_>, p: &Pair<'_>, begun: &Begun) -> u64 {
+    let (sender, receiver) = (h.id(p.sender), h.id(p.receiver));
+    let views = h.views_of(p.receiver);
+    let merges = views.windows(2).filter_map(|pair| {
+        let [(_, before), (i, view)] = pair else { return None };
+        let missed = |s: &View| s.contains(receiver) && s.id.id > before.id.id + 1;
+        view.subgroups.iter().any(missed).then_some(h.facts[*i].at)
+    });
+    let outstanding = |at| {
+        let sent = cost_between(meter.sent(p.pool, p.sender, receiver), begun.sender, at);
+        let counted = cost_between(meter.counted(p.pool, sender, p.receiver), begun.receiver, at);
+        sent.saturating_sub(counted)
+    };
+    let merges = merges.filter(|at| p.pool == Pool::Multicast && *at > begun.receiver);
+    merges.map(outstanding).max().unwrap_or(0)
 }
 
 /// Granted in the old account, taken in the new one.

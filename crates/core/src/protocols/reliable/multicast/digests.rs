@@ -7,6 +7,7 @@ use super::{Phase, ReliableMulticast, Sender};
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
 use crate::{Cx, Digest, Dir, Event, Group, Trace, Uuid, View};
+use alloc::vec::Vec;
 
 impl ReliableMulticast {
     pub(super) fn hear_from_above(&mut self, ev: &Event, cx: &mut Cx<'_>) {
@@ -107,7 +108,13 @@ impl ReliableMulticast {
         self.take_back(&v.members, cx);
         self.add_members(v, cx);
         let leavers = self.repair.excluded().chain(&self.senders).filter(|(m, _)| !v.contains(**m));
-        self.heard.left(leavers.map(|(m, s)| (*m, s.window.delivered())));
+        let leavers: Vec<_> = leavers.collect();
+        for &(&of, sender) in &leavers {
+            for (after, last) in sender.window.overtaken() {
+                cx.raise(Dir::Up, Event::Skipped { of, after, last });
+            }
+        }
+        self.heard.left(leavers.into_iter().map(|(m, s)| (*m, s.window.delivered())));
         self.repair_installed(v, cx);
         self.senders.retain(|m, _| v.contains(*m));
         self.stable_received.retain(|m, _| v.contains(*m));
