@@ -56,7 +56,8 @@ fn trust(h: &History) -> Vec<Trust> {
     all
 }
 
-/// The chains of primary views. Restarted processes can begin a new one; see [`parent`].
+/// The chains of primary views. Restarted processes can begin a new one; see [`parent`]. A view that
+/// joins two chains continues neither.
 pub(super) struct Chains {
     by_view: BTreeMap<ViewId, usize>,
     trust: Vec<Trust>,
@@ -67,7 +68,12 @@ impl Chains {
         let formed = formed(h);
         let mut by_view = BTreeMap::new();
         for (i, (_, view)) in formed.iter().enumerate() {
-            by_view.insert(view.id, parent(h, &formed, i).map_or(i, |v| by_view[&v.id]));
+            let latest = |m: &Uuid| formed[..i].iter().rfind(|(_, v)| v.contains(*m));
+            let chain = parent(h, &formed, i).map(|v| by_view[&v.id]);
+            let mut of_members =
+                view.members.iter().filter_map(latest).map(|(_, v)| by_view[&v.id]);
+            let joins_chains = of_members.any(|other| Some(other) != chain);
+            by_view.insert(view.id, chain.filter(|_| !joins_chains).unwrap_or(i));
         }
         Self { by_view, trust: trust(h) }
     }

@@ -112,6 +112,11 @@ fn difference(
             let message = h.message(**m);
             let whole = message.size as u64 <= c.frag_size;
             let here = sent_in.get(*m) == Some(&lacks.view.id);
+            // Without view synchrony, a lagging member can deliver in this view what the others
+            // delivered before `lacks` joined.
+            let joined = h.views_of(lacks.life).first().map(|(_, v)| v.id.id);
+            let early = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
+            let as_one = as_one && !early;
             let limit = has.limit.or(lacks.limit);
             let limit = limit.or((!(here || as_one && whole)).then_some(Limit::SentBeforeJoin));
             let limit = limit.or(transfers.limit(lacks.life, **m, usize::MAX));

@@ -131,11 +131,12 @@ impl<'a> Run<'a> {
             let mut of = p.unknown.iter().flat_map(|u| &u.of);
             of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
         };
+        let knows = |p: &Passage, q: &Passage| !p.to.is_merge() || p.from.contains(h.id(q.life));
         let limit = if !tag::share_tails(h.id(p.life), h.id(q.life)) {
             Some(Limit::NoTailRepair)
         } else if told(p) || told(q) {
             Some(Limit::UnknownTail)
-        } else if since.is_none() {
+        } else if since.is_none() || !knows(p, q) && !knows(q, p) {
             Some(Limit::SeparatedMembers)
         } else if difference.is_some_and(|(m, ..)| self.lost_with_sequencer(m, [p, q])) {
             Some(Limit::LostSequencerTail)

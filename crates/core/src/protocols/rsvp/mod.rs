@@ -147,7 +147,7 @@ impl Protocol for Rsvp {
         let Some(sync) = self.syncs.get_mut(&id) else { return };
         sync.admitted(cx.now + self.config.resend_interval);
         sync.unadmitted = sync.unadmitted.saturating_sub(1);
-        if !sync.awaited.is_empty() && sync.until.is_some_and(|at| at <= cx.now) {
+        if sync.until.is_some_and(|at| at <= cx.now) {
             return self.finish(id, SyncEnd::TimedOut, cx);
         }
         self.finish_if_complete(id, cx);

@@ -364,6 +364,9 @@ impl Rsvp {
 
     pub(super) fn finish(&mut self, id: u16, end: SyncEnd, cx: &mut Cx<'_>) {
         let Some(sync) = self.remove(id, cx) else { return };
+        // A deadline or a close can coincide with the view that removes the last awaited member.
+        let is_settled = sync.awaited.is_empty() && end != SyncEnd::Abandoned;
+        let end = if is_settled { SyncEnd::Complete } else { end };
         self.counters.end(end);
         if sync.token.is_some() && end == SyncEnd::Abandoned {
             self.unreported_failures.extend(&sync.failed);

@@ -91,6 +91,11 @@ impl Heard {
         self.highest.remove(&member)
     }
 
+    /// Whether a multicast of this non-member has arrived.
+    pub(super) fn has_multicast(&self, sender: Uuid) -> bool {
+        self.highest.contains_key(&sender)
+    }
+
     pub(super) fn delivered_of(&self, former: Uuid) -> Option<i64> {
         self.former().find(|(m, _)| *m == former).map(|(_, delivered)| delivered)
     }

@@ -107,6 +107,8 @@ struct Run {
     survivors: Vec<Uuid>,
     /// Those members, who may have delivered what nobody here has, or less.
     parted: Vec<Uuid>,
+    /// Members that joined with a view that this member skips, and have multicast since.
+    early_joiners: Vec<Uuid>,
     /// Members of JGroups stay too, of whom nobody knows what they delivered.
     foreign: bool,
     /// The survivors agree on their own messages too.
@@ -268,7 +270,11 @@ impl ReliableMulticast {
         let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
             ours.into_iter().partition(|m| view.together(local, *m));
         let synchrony = patience.map(|patience| Synchrony::new(patience, view, &survivors, cx.now));
+        let skips = !view.is_merge() && view.id.id.saturating_sub(current.id.id) > 1;
+        let mut early_joiners = view.without(&current);
+        early_joiners.retain(|m| skips && self.heard.has_multicast(*m));
         let run = self.repair.run.insert(Run {
+            early_joiners,
             view: Arc::clone(view),
             excluded,
             survivors,

@@ -122,6 +122,7 @@ impl super::Repair {
         let Some(run) = &self.run else { return Vec::new() };
         let mut all = run.survivors.clone();
         let Some(synchrony) = &run.synchrony else { return all };
+        all.extend(&run.early_joiners);
         for (view, report) in self.reports.values() {
             let own = report.own.as_ref().filter(|own| own.with != synchrony.with);
             let Some(own) = own.filter(|_| *view == run.view.id) else { continue };
