@@ -108,6 +108,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut due, mut again) = (0, 0);
     let transfers = Transfers::of(h);
+    let mut slow_readers: BTreeSet<Life> = BTreeSet::new();
     let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
     // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
@@ -125,6 +126,8 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
                 current.insert(life, v);
                 joined.entry(h.id(life)).or_insert(f.at);
             }
+            What::Consumes(Some(_)) => drop(slow_readers.insert(life)),
+            What::Consumes(None) => drop(slow_readers.remove(&life)),
             What::Trace(Trace::Control { to: None, .. }) => {
                 last_control.insert(h.id(life), f.at);
             }
@@ -159,8 +162,9 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             }
             What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
-                // A synchronous send is repeated while a state transfer delays its acknowledgement.
-                let held = h.life_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
+                // A synchronous send is repeated while a state transfer or a slow reader delays it.
+                let held = !slow_readers.is_empty()
+                    || h.life_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
                 again += counted(begins || held || is_older(&before, *of, Some(*to), *seqno));
             }
             What::Trace(Trace::Retransmitted { to: None, of, seqno }) => {

@@ -32,8 +32,8 @@ pub(super) struct Answering {
     ahead: Vec<Ahead>,
     /// Sources with a consumed message whose answer is due unless an earlier one is missing.
     stalled: BTreeSet<Source>,
-    /// Members that were told of a failure. Later answers to them are sent in order, so that none
-    /// overtakes it.
+    /// Members that were told of a failure. That answer and later ones are sent in order, so that
+    /// none overtakes it.
     told_of_failure: BTreeSet<Uuid>,
     pub(super) sent: u64,
     /// Of these, that the application could not handle the message.
@@ -228,10 +228,9 @@ impl Rsvp {
         }
         self.answering.sent += 1;
         let mut answer = response(to, said).with_flags(Flags::DONT_BUNDLE);
+        self.answering.told_of_failure.extend(failed.then_some(to));
         if self.answering.told_of_failure.contains(&to) {
             answer.flags -= Flags::OOB;
-        } else if failed {
-            self.answering.told_of_failure.insert(to);
         }
         cx.send_down(answer);
     }

@@ -57,6 +57,11 @@ pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
 }
 
 impl Coverage {
+    /// The sender's own stream up to `number`.
+    pub(super) fn own(number: i64) -> Self {
+        Self { own: Some(number), ordered: None }
+    }
+
     /// The stream of the sequencer of `view` up to `number`.
     pub(super) fn ordered(view: u64, number: i64) -> Self {
         Self { own: None, ordered: Some(OrderedPosition { view, number }) }
@@ -103,13 +108,15 @@ impl Streams {
         self.sequencer.is_some_and(|(_, since)| since > view)
     }
 
-    /// How far this member has delivered the stream of the sequencer.
-    pub(super) fn ordered_position(&self, cx: &Cx<'_>) -> Option<Positions> {
-        let (sequencer, _) = self.sequencer?;
-        let Answer::Digest(digest) = cx.ask_below(&Query::DigestOf(sequencer))? else {
+    /// A position behind all multicasts of this member on `path` that are no longer queued.
+    pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<Positions> {
+        let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
+        let Answer::Digest(digest) = cx.ask_below(&Query::DigestOf(stream))? else {
             return None;
         };
-        let streams = [(sequencer, digest.get(sequencer)?.delivered)].into();
+        let pair = digest.get(stream)?;
+        let streams =
+            [(stream, if path == Path::Ordered { pair.delivered } else { pair.received })].into();
         Some(Positions { view: self.view, streams })
     }
 

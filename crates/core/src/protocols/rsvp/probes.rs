@@ -1,8 +1,8 @@
-//! Ends the wait for a member that will never receive an ordered message.
+//! Ends the wait for a member that will never acknowledge a multicast.
 //!
-//! When the sequencer is replaced, members can disagree on the end of its stream. A sender whose
-//! message has come back does not forward it again, so a member that lacks it would never answer.
-//! The sender therefore probes the members that are still missing (docs/wire-extensions.md).
+//! When the sequencer is replaced, members can disagree on the end of its stream. A member can also
+//! skip messages at a merge that their sender never installs. In both cases the member stays in the
+//! sender's view and never answers, so the sender probes it (docs/wire-extensions.md).
 
 use super::coverage::Coverage;
 use super::flush_payload::{FlushPayload, Positions, Step};
@@ -10,19 +10,19 @@ use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
 use crate::queued::{Filter, Path, Paths};
 use crate::{Cx, Message, Uuid, tag};
 
-/// A synchronous multicast that goes through the sequencer.
+/// A synchronous multicast, as far as probes need to know it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OrderedSend {
+pub(super) struct SyncMulticast {
     /// See [`Message::serial`].
     serial: u64,
     /// The number of the view in which it was sent.
     view: u64,
+    path: Path,
 }
 
-impl OrderedSend {
+impl SyncMulticast {
     pub(super) fn of(msg: &Message, view: u64, cx: &Cx<'_>) -> Option<Self> {
-        let ordered = Path::of(msg, msg.is_multicast(), cx) == Path::Ordered;
-        ordered.then_some(Self { serial: msg.serial, view })
+        msg.is_multicast().then(|| Self { serial: msg.serial, view, path: Path::of(msg, true, cx) })
     }
 
     /// Identifies a probe. The serial number distinguishes sends that reuse an id.
@@ -30,9 +30,9 @@ impl OrderedSend {
         self.serial << 16 | u64::from(wire_id as u16)
     }
 
-    /// Whether it may still be forwarded to a sequencer.
+    /// Whether it has no sequence number yet, or may still be forwarded to a sequencer.
     fn is_queued(self, cx: &Cx<'_>) -> bool {
-        let paths = Paths::Only(Path::Ordered);
+        let paths = Paths::Only(self.path);
         Filter { dest: None, before: self.serial + 1, paths, accepted_only: false }
             .matches_below(cx)
     }
@@ -43,20 +43,20 @@ impl OrderedSend {
 pub(super) struct Probe {
     from: Uuid,
     number: u64,
-    /// A position in the ordered stream that follows the message.
+    /// A position in the message's stream that follows it.
     position: Coverage,
 }
 
 impl Rsvp {
-    /// Asks `members` whether they have missed the message, if a sequencer was replaced since it
-    /// was sent.
+    /// Asks `members` whether they have missed the message, if there was a merge or a change of
+    /// sequencer since it was sent.
     pub(super) fn probe(&mut self, wire_id: i16, members: &[Uuid], cx: &mut Cx<'_>) {
         let sync = self.syncs.get(&(wire_id as u16 & ID_MASK));
-        let Some(send) = sync.and_then(|s| s.ordered) else { return };
+        let Some(send) = sync.and_then(|s| s.multicast) else { return };
         if !self.streams.term_began_after(send.view) || send.is_queued(cx) {
             return;
         }
-        let Some(position) = self.streams.ordered_position(cx) else { return };
+        let Some(position) = self.streams.position(send.path, cx) else { return };
         let number = send.probe_number(wire_id);
         for member in members {
             if *member == cx.local() {
@@ -69,10 +69,14 @@ impl Rsvp {
     }
 
     pub(super) fn receive_probe(&mut self, from: Uuid, number: u64, position: &Positions) {
-        if let [(_, seqno)] = position.streams[..]
+        if let [(stream, seqno)] = position.streams[..]
+            && position.view <= self.streams.view()
             && self.probes.len() < MAX_OUTSTANDING
         {
-            let position = Coverage::ordered(position.view, seqno);
+            let position = match stream == from {
+                true => Coverage::own(seqno),
+                false => Coverage::ordered(position.view, seqno),
+            };
             self.probes.push(Probe { from, number, position });
         }
     }

@@ -1,6 +1,6 @@
 //! The sender's half: who is waited for, and how the wait ends.
 
-use super::probes::OrderedSend;
+use super::probes::SyncMulticast;
 use super::reports::Reporter;
 use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
 use crate::app::{SyncEnd, SyncOutcome, SyncRequest};
@@ -38,7 +38,7 @@ pub(super) struct Sync {
     pub(super) admitted: bool,
     /// This member is named in `to`: its own consumption is awaited, not only its copy.
     names_self: bool,
-    pub(super) ordered: Option<OrderedSend>,
+    pub(super) multicast: Option<SyncMulticast>,
 }
 
 /// What became of synchronous sends.
@@ -140,7 +140,8 @@ impl Rsvp {
         self.counters.begun += 1;
         let wire_id = with_level(id, request.level);
         let copies = if subset.is_some() { awaited.len() as u32 } else { 1 };
-        let ordered = OrderedSend::of(msg, self.streams.view(), cx).filter(|_| subset.is_none());
+        let multicast =
+            SyncMulticast::of(msg, self.streams.view(), cx).filter(|_| subset.is_none());
         self.syncs.insert(
             id,
             Sync {
@@ -151,7 +152,7 @@ impl Rsvp {
                 until: request.until,
                 repeat_at: cx.now + self.config.resend_interval,
                 names_self: subset.is_some() || dest == Some(local),
-                ordered,
+                multicast,
                 awaited: awaited.clone(),
                 have_it: Vec::new(),
                 acknowledged: Vec::new(),
@@ -276,7 +277,8 @@ impl Rsvp {
     /// still awaited has missed the message.
     pub(super) fn missed(&mut self, by: Uuid, probe: u64, cx: &mut Cx<'_>) {
         let id = probe as u16 & ID_MASK;
-        let probed = |s: &&mut Sync| s.ordered.is_some_and(|o| o.probe_number(s.wire_id) == probe);
+        let probed =
+            |s: &&mut Sync| s.multicast.is_some_and(|o| o.probe_number(s.wire_id) == probe);
         let Some(sync) = self.syncs.get_mut(&id).filter(probed) else { return };
         let Some(at) = sync.awaited.iter().position(|m| *m == by) else { return };
         sync.failed.push(sync.awaited.remove(at));

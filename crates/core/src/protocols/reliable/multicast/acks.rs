@@ -4,7 +4,8 @@
 //! A new member counts as having acknowledged what was dropped before it came, so nothing more goes
 //! until it speaks up. What its digest names must still be there then: between the digest and the
 //! view the coordinator, which is asked to suspend stability, acknowledges and drops nothing, and
-//! without its acknowledgement nobody else drops anything either.
+//! without its acknowledgement nobody else drops anything either. A member that is cut off for longer
+//! than that suspension can still drop it, and then tells the joiner to skip it.
 
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};

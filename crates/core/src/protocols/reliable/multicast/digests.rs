@@ -6,7 +6,7 @@ use super::super::window::Window;
 use super::{Phase, ReliableMulticast, Sender};
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
-use crate::{Cx, Digest, Dir, Event, Group, Trace, Uuid, View};
+use crate::{Batch, Cx, Digest, Dir, Event, Group, Trace, Uuid, View};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -89,6 +89,16 @@ impl ReliableMulticast {
         let start = pair.delivered;
         let sender = Sender { window, start, intake, arrivals, unanswered: 0, evicting: false };
         self.senders.insert(m, sender);
+    }
+
+    /// Continues the stream of `sender` after `last`, unless it has advanced that far.
+    pub(super) fn skip_to(&mut self, sender: Uuid, last: i64, cx: &mut Cx<'_>) {
+        if self.senders.get(&sender).is_some_and(|s| last.wrapping_sub(s.window.delivered()) > 0) {
+            self.set_window(sender, SeqnoPair { delivered: last, received: last }, cx);
+            let mut released = Batch::new(sender, true, false);
+            self.receive(&mut released, cx);
+            cx.deliver_up(released);
+        }
     }
 
     /// Joiners start at 0: their first multicast has number 1.

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 /// The payloads, under `HIGHEST_SEQNO` in a unicast (docs/wire-extensions.md).
 const QUESTION: &[u8] = b"RGH?";
 const ANSWER: &[u8] = b"RGH!";
+const PURGED: &[u8] = b"RGH<";
 
 /// The unconfirmed streams: this member's own (`None`) and the sequencer's.
 #[derive(Debug)]
@@ -81,6 +82,7 @@ impl ReliableMulticast {
                     asked.awaited.remove(&from);
                 }
             }
+            Some((PURGED, None)) if self.acks.is_some() => self.skip_to(from, last, cx),
             _ => cx.drop_from_peer(DropReason::Malformed, Some(from)),
         }
     }
@@ -89,6 +91,12 @@ impl ReliableMulticast {
     /// missing ones otherwise.
     pub(super) fn ask_whether_delivered(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
         self.say(member, QUESTION, None, last, cx);
+    }
+
+    /// Tells `member` that our multicasts up to `last` are purged. They were sent before our view
+    /// contained it, or it would have had to acknowledge them.
+    pub(super) fn report_purged(&self, member: Uuid, last: i64, cx: &mut Cx<'_>) {
+        self.say(member, PURGED, None, last, cx);
     }
 
     fn say(&self, to: Uuid, what: &[u8], stream: Option<Uuid>, last: i64, cx: &mut Cx<'_>) {
@@ -142,5 +150,6 @@ mod tests {
         let message = |b: &[u8]| Message::from(wire::Message::multicast(Body::bytes(b.to_vec())));
         assert_eq!(parse(&message(&bytes)), Some((QUESTION, stream)));
         assert_eq!(parse(&message(&bytes[..19])), None);
+        assert_eq!(parse(&message(&[0x52, 0x47, 0x48, 0x3c])), Some((PURGED, None)));
     }
 }

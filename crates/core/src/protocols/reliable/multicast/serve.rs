@@ -7,7 +7,7 @@
 use super::super::retransmit::{self, MOST_RESENT, MOST_RESENT_BYTES};
 use super::ReliableMulticast;
 use crate::wire::{self, Header, Hints, ProtId, header::NakAckHeader};
-use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Uuid};
+use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Uuid, tag};
 use alloc::collections::BTreeMap;
 
 /// Requests of others within this time are answered by what was just multicast.
@@ -109,6 +109,9 @@ impl ReliableMulticast {
         }
         if gone {
             cx.raise(Dir::Up, Event::AskedForStable(requester));
+            if own && self.acks.is_some() && tag::is_rgroups(requester) {
+                self.report_purged(requester, self.own.window.low(), cx);
+            }
         }
     }
 }
