@@ -75,6 +75,18 @@ impl PrimaryClaim {
 }
 
 impl Group {
+    /// Whether a service that has installed `view` may grant locks or answer requests. With PRIMARY
+    /// that view must be the primary one. It lags behind while a state transfer holds views back.
+    pub(crate) fn may_serve(&self, view: Option<&View>, now: Time) -> bool {
+        let is_current = view.map(|v| v.id) == self.view.as_ref().map(|v| v.id);
+        self.primary.is_none_or(|claim| is_current && claim.at(now) == Primacy::Yes)
+    }
+
+    /// Whether PRIMARY has confirmed the installed view.
+    pub(crate) fn is_primary(&self, now: Time) -> bool {
+        self.primary.is_some_and(|claim| claim.at(now) == Primacy::Yes)
+    }
+
     /// Before any view.
     #[must_use]
     pub fn new(local: Uuid, name: Arc<str>, physical: SocketAddr) -> Self {

@@ -152,6 +152,10 @@ impl Counter {
     fn install(&mut self, view: &Arc<View>, cx: &mut Cx<'_>) {
         self.asking.install(view, cx);
         self.serving.install(view, cx);
+        // A view that was held back may be primary already.
+        if cx.group().is_primary(cx.now) {
+            self.serving.primacy_changed(cx);
+        }
         self.settle_own(cx);
     }
 
@@ -300,11 +304,6 @@ impl Protocol for Counter {
         self.serving.inspect(out);
         out("unreadable", self.unreadable);
     }
-}
-
-/// What is said of the view, where requests are carried out in the primary one only.
-fn may_act(cx: &Cx<'_>) -> bool {
-    cx.group().primary.is_none_or(|claim| claim.at(cx.now) == Primacy::Yes)
 }
 
 impl Step {

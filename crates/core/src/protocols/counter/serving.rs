@@ -1,9 +1,9 @@
 //! The half of the coordinator and its backups.
 
+use super::CounterConfig;
 use super::asking::not_found;
 use super::payload::{Copy, OwnPayload, Step, message};
 use super::table::{Change, Outcome, State};
-use super::{CounterConfig, may_act};
 #[cfg(feature = "mutants")]
 use crate::mutants::Mutant;
 use crate::wire::{Address, CounterAsk, CounterOwner, CounterPayload, Encode, NamedCounter};
@@ -290,7 +290,8 @@ impl Serving {
         ask: CounterAsk,
         cx: &mut Cx<'_>,
     ) {
-        let ready = may_act(cx) && matches!(self.role, Role::Serving(_));
+        let ready = cx.group().may_serve(self.view.as_deref(), cx.now)
+            && matches!(self.role, Role::Serving(_));
         if self.view.as_ref().is_none_or(|v| v.coordinator() != cx.local()) {
             self.counters.dropped += 1;
         } else if ready {
@@ -375,7 +376,7 @@ impl Serving {
 
     /// Answers what the backups have.
     fn flush(&mut self, cx: &mut Cx<'_>) {
-        if !may_act(cx) {
+        if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
         let local = cx.local();
@@ -395,7 +396,9 @@ impl Serving {
     }
 
     fn serve_held(&mut self, cx: &mut Cx<'_>) {
-        if may_act(cx) && matches!(self.role, Role::Serving(_)) {
+        if cx.group().may_serve(self.view.as_deref(), cx.now)
+            && matches!(self.role, Role::Serving(_))
+        {
             for (from, owner, name, ask) in core::mem::take(&mut self.held) {
                 self.carry_out(from, owner, &name, ask, cx);
             }

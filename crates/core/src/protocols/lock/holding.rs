@@ -3,7 +3,7 @@
 use super::asking::Asking;
 use super::payload::{Claim, ClaimState, LockPayload, Step};
 use super::{
-    DEADLINE, LockCall, LockFailure, LockLoss, LockName, LockWait, MAX_NAME, Number, TRUST, may_act,
+    DEADLINE, LockCall, LockFailure, LockLoss, LockName, LockWait, MAX_NAME, Number, TRUST,
 };
 use crate::{
     AppEvent, Cx, Duration, OpId, Primacy, SendResult, SendToken, Time, Uuid, View, ViewId,
@@ -294,7 +294,7 @@ impl Holding {
 
     /// Tells the application what was granted, once the view is known to be the primary one.
     fn take_granted(&mut self, cx: &mut Cx<'_>) {
-        if !may_act(cx) {
+        if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
         for want in self.wants.values_mut() {

@@ -1,7 +1,7 @@
 //! The keeper: who has what, who waits, in which order.
 
 use super::payload::{Claim, ClaimState, LockPayload, Step};
-use super::{Asker, LockHolder, LockName, LockStatus, MOST_NAMED, may_act};
+use super::{Asker, LockHolder, LockName, LockStatus, MOST_NAMED};
 use crate::{Cx, Time, Uuid, View, ViewId, tag};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -170,7 +170,7 @@ impl Keeping {
     /// Who has it; `None` while that is not known, or may not be true any more. Who asks asks again.
     fn status(&self, name: &LockName, cx: &Cx<'_>) -> Option<LockStatus> {
         let Role::Keeping(table) = &self.role else { return None };
-        if !may_act(cx) {
+        if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return None;
         }
         let Some(entry) = table.get(&key(name)) else { return Some(LockStatus::default()) };
@@ -297,7 +297,7 @@ impl Keeping {
 
     /// Grants what is free, in the order in which it was asked for.
     pub(super) fn pump(&mut self, cx: &mut Cx<'_>) {
-        if !may_act(cx) {
+        if !cx.group().may_serve(self.view.as_deref(), cx.now) {
             return;
         }
         let Role::Keeping(table) = &mut self.role else { return };

@@ -27,8 +27,8 @@ use self::keeping::Keeping;
 pub(super) use self::payload::LockPayload;
 use crate::wire::{Decode, ProtId};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Group, Interests, OpId, Primacy,
-    Protocol, Query, Service, Spec, TimerKey, Uuid, View, tag,
+    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Group, Interests, OpId, Protocol,
+    Query, Service, Spec, TimerKey, Uuid, View, tag,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -227,6 +227,11 @@ impl Lock {
         let keeper = view.members.iter().copied().find(|m| tag::locks(*m));
         self.keeping.install(view, keeper, cx);
         self.holding.install(view, keeper, cx);
+        // A view that was held back may be primary already.
+        if cx.group().is_primary(cx.now) {
+            self.holding.primacy_changed(cx);
+            self.keeping.pump(cx);
+        }
         self.settle_own(cx);
     }
 }
@@ -330,11 +335,6 @@ impl Protocol for Lock {
         self.keeping.inspect(out);
         out("unreadable", self.unreadable);
     }
-}
-
-/// Whether anything may be granted, or taken as granted.
-fn may_act(cx: &Cx<'_>) -> bool {
-    cx.group().primary.is_none_or(|claim| claim.at(cx.now) == Primacy::Yes)
 }
 
 /// A request of a member, by its own number.
