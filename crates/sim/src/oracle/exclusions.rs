@@ -3,8 +3,9 @@
 use super::Limit;
 use crate::connections::Life;
 use crate::history::{History, What};
-use rgroups_core::Uuid;
-use std::collections::BTreeSet;
+use rgroups_core::event::WindowKind;
+use rgroups_core::{Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Every sample of unread bytes as (position, receiver, sender, bytes, limit).
 ///
@@ -30,6 +31,32 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Life, Uuid, u64, Option<Limit>)
                     let limit = backlog.contains(&(life, *from)).then_some(Limit::ExcludedReceiver);
                     (i, life, *from, *bytes, limit)
                 }));
+            }
+            _ => {}
+        }
+    }
+    samples
+}
+
+/// By the position of a sample of windows: the bytes of multicasts that the member keeps for senders
+/// that have excluded it. They count until it is back in the sender's view and has purged some.
+pub(super) fn unstable(h: &History) -> BTreeMap<usize, u64> {
+    let mut views: BTreeMap<Uuid, &View> = BTreeMap::new();
+    let mut purged_at_exclusion: BTreeMap<(Life, Uuid), i64> = BTreeMap::new();
+    let mut samples = BTreeMap::new();
+    for (i, f) in h.facts.iter().enumerate() {
+        let Some(life) = f.life else { continue };
+        match &f.what {
+            What::View(view) => drop(views.insert(h.id(life), view)),
+            What::Windows(list) => {
+                for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
+                    if views.get(&g.peer).is_some_and(|v| !v.contains(h.id(life))) {
+                        purged_at_exclusion.insert((life, g.peer), g.low);
+                    }
+                    if purged_at_exclusion.get(&(life, g.peer)) == Some(&g.low) {
+                        *samples.entry(i).or_default() += g.bytes;
+                    }
+                }
             }
             _ => {}
         }

@@ -7,7 +7,7 @@
 //! however many came and went.
 
 use super::faults::by;
-use super::{Conditions, Violation, tally};
+use super::{Conditions, Limit, Violation, exclusions, tally};
 use crate::connections::Life;
 use crate::history::{History, Phase, What};
 use rgroups_core::event::{WindowGauge, WindowKind};
@@ -22,11 +22,15 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut last: BTreeMap<Life, &[WindowGauge]> = BTreeMap::new();
     let mut assembling: BTreeMap<Life, u64> = BTreeMap::new();
     let mut buffered: BTreeMap<Life, u64> = BTreeMap::new();
+    let excluded = exclusions::unstable(h);
+    // The part of each member's latest sample that it keeps for senders that have excluded it.
+    let mut exempt: BTreeMap<Life, u64> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
             What::Windows(list) => {
-                found.extend(below_ceiling(h, c, life, list));
+                exempt.insert(life, excluded.get(&i).copied().unwrap_or(0));
+                found.extend(below_ceiling(h, c, life, list, exempt[&life]));
                 if end.is_some_and(|e| i < e) {
                     last.insert(life, list);
                 }
@@ -42,7 +46,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             What::Unread(list) => {
                 let unread: u64 = list.iter().map(|(_, bytes)| bytes).sum();
                 let sum = buffered.remove(&life).unwrap_or_default() + unread;
-                found.extend(all_buffers(h, c, life, sum));
+                found.extend(all_buffers(h, c, life, sum, exempt.remove(&life).unwrap_or(0)));
             }
             _ => {}
         }
@@ -73,13 +77,19 @@ fn below_ceiling(
     c: &Conditions,
     life: Life,
     list: &[WindowGauge],
+    exempt: u64,
 ) -> Option<Violation> {
     let ceiling = multicast_ceiling(c);
     let held: u64 = list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum();
-    tally::violates("F1", held <= ceiling, None).then(|| {
+    tally::violates("F1", held <= ceiling, excess_limit(held, ceiling, exempt)).then(|| {
         let text = format!("{} holds {held} bytes of multicasts, limit {ceiling}", h.name(life));
         Violation::new("F1", text)
     })
+}
+
+/// The limit that applies if only `exempt` bytes take `held` above `ceiling`.
+fn excess_limit(held: u64, ceiling: u64, exempt: u64) -> Option<Limit> {
+    (held > ceiling && held <= ceiling + exempt).then_some(Limit::ExcludedReceiver)
 }
 
 fn multicast_ceiling(c: &Conditions) -> u64 {
@@ -91,14 +101,20 @@ fn multicast_ceiling(c: &Conditions) -> u64 {
 /// F2: all buffers together: those of F1, and for each peer what its credits allow in both pools,
 /// sent and received, and as much again as E7 grants in the first view of a pair or while calls
 /// wait.
-fn all_buffers(h: &History, c: &Conditions, life: Life, sum: u64) -> Option<Violation> {
+fn all_buffers(
+    h: &History,
+    c: &Conditions,
+    life: Life,
+    sum: u64,
+    exempt: u64,
+) -> Option<Violation> {
     const POOLS: u64 = 2;
     const SENT_RECEIVED_AND_GRANTED_IN_ADVANCE: u64 = 3;
     // Whoever is gone may still be sent to for a while.
     let peers = (h.lives.len() as u64).max(c.members);
     let each = POOLS * SENT_RECEIVED_AND_GRANTED_IN_ADVANCE * (c.max_credits + c.largest_message);
     let ceiling = multicast_ceiling(c) + peers * each;
-    tally::violates("F2", sum <= ceiling, None).then(|| {
+    tally::violates("F2", sum <= ceiling, excess_limit(sum, ceiling, exempt)).then(|| {
         let text = format!("{} buffers {sum} bytes, limit {ceiling}", h.name(life));
         Violation::new("F2", text)
     })
@@ -109,7 +125,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     // A connection of the transport, and one of the monitor in each direction; for a moment two,
     // when both sides open one.
     const PER_PEER: usize = 4;
-    let end = h.phase(Phase::End);
+    let (quiet, end) = (h.phase(Phase::Quiet), h.phase(Phase::End));
     let mut found = Vec::new();
     let mut at_rest: BTreeMap<Life, usize> = BTreeMap::new();
     let mut last: BTreeMap<Life, (usize, bool)> = BTreeMap::new();
@@ -118,7 +134,11 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
         match f.what {
             What::Handles { connections, timer } => {
                 last.insert(life, (connections, timer));
-                if end.is_some_and(|e| i < e) {
+                // A leak shows in every sample; the attempts of a discovery round in only one.
+                if quiet.zip(end).is_some_and(|(quiet, end)| (quiet..end).contains(&i)) {
+                    let least = at_rest.entry(life).or_insert(connections);
+                    *least = connections.min(*least);
+                } else if quiet.is_none() && end.is_some_and(|end| i < end) {
                     at_rest.insert(life, connections);
                 }
             }

@@ -284,6 +284,10 @@ impl Gms {
         self.requests.installed(view);
         self.dismissals.installed(view, cx.now);
         let local = cx.local();
+        // A suspicion from before a merge says nothing about a member of another subgroup.
+        for m in view.members.iter().filter(|m| view.reunites(local, **m)) {
+            self.requests.unsuspect(*m);
+        }
         let acting = self.requests.first_staying(view, None);
         if acting == Some(local) {
             return;
