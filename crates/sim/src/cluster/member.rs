@@ -62,6 +62,8 @@ pub(super) struct Process {
     pub(super) reading: Option<Reading>,
     /// Uses of shared objects whose end it waits for.
     pub(super) uses: BTreeSet<OpId>,
+    /// Its state requests that have not ended.
+    pub(super) fetches: BTreeSet<OpId>,
     /// Calls of its own that are not over.
     pub(super) calls: BTreeSet<OpId>,
     /// Requests that wait for calls of its own, by those.
@@ -108,6 +110,7 @@ impl Process {
             map: None,
             reading: None,
             uses: BTreeSet::new(),
+            fetches: BTreeSet::new(),
             calls: BTreeSet::new(),
             nested: BTreeMap::new(),
         }

@@ -84,9 +84,16 @@ impl Cluster {
         let op = OpId(FETCHES + self.fetches);
         let call = FetchState { op, from, timeout: within };
         if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+            p.fetches.insert(op);
             p.commands.push_back(Command::FetchState(call));
             self.wake(life, Duration::ZERO);
         }
+    }
+
+    /// Whether a running member waits for a state.
+    #[must_use]
+    pub fn fetches_are_pending(&self) -> bool {
+        self.members.iter().filter_map(|m| m.process.as_ref()).any(|p| !p.fetches.is_empty())
     }
 
     /// What the application of `name` does from now on when it is asked for its state.
@@ -170,6 +177,9 @@ impl Cluster {
                 StateEnded::Given(f.provider, n)
             }
         };
+        if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+            p.fetches.remove(&op);
+        }
         self.record(Some(life), What::StateFetched(op, ended));
         self.map_fetched(life, map);
     }

@@ -130,7 +130,7 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
     found.extend(progress::check(installed, c));
     found.extend(transport::check(h));
     found.extend(observability::check(h));
-    found.extend(states::check(h));
+    found.extend(states::check(h, c.ordered));
     found.extend(delivery::check(h, c));
     found.extend(tails::check_deliveries(seen, c));
     found.extend(tails::check_events(installed, c));

@@ -116,7 +116,8 @@ fn difference(
             // delivered before `lacks` joined.
             let joined = h.views_of(lacks.life).first().map(|(_, v)| v.id.id);
             let early = c.windows.is_some() && sent_in.get(*m).map(|v| v.id) < joined;
-            let as_one = as_one && !early;
+            let merged = lacks.view.reunites(h.id(lacks.life), h.id(message.sender));
+            let as_one = as_one && !early && !merged;
             let limit = has.limit.or(lacks.limit);
             let limit = limit.or((!(here || as_one && whole)).then_some(Limit::SentBeforeJoin));
             let limit = limit.or(transfers.limit(lacks.life, **m, usize::MAX));

@@ -19,9 +19,9 @@ struct Fetch<'a> {
     taken: Option<&'a [MessageId]>,
 }
 
-/// Checks I1 to I3.
+/// Checks I1 to I3. `ordered` says whether the stack has total order.
 #[must_use]
-pub fn check(h: &History) -> Vec<Violation> {
+pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let fetches = fetches(h);
     let faults = Faults::of(h);
     let mut found: Vec<Violation> = h.all_lives().filter_map(|l| twice(h, l)).collect();
@@ -34,13 +34,18 @@ pub fn check(h: &History) -> Vec<Violation> {
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
     found.extend(last.values().filter_map(|f| gap(h, f)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
-    found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches)));
+    found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches, ordered)));
     found
 }
 
 /// I2: a member reports messages as missing from its state only if the state lacks that many of
 /// their sender. The history does not record which RPCs a state contains, so each counts as lacking.
-fn needless_report(h: &History, position: usize, fetches: &[Fetch<'_>]) -> Option<Violation> {
+fn needless_report(
+    h: &History,
+    position: usize,
+    fetches: &[Fetch<'_>],
+    ordered: bool,
+) -> Option<Violation> {
     let fact = &h.facts[position];
     let What::Trace(Trace::MissingFromState { from, count }) = fact.what else { return None };
     let (life, sender) = (fact.life?, h.life_of(from)?);
@@ -54,7 +59,15 @@ fn needless_report(h: &History, position: usize, fetches: &[Fetch<'_>]) -> Optio
     let lacking = h.facts_of(sender).take_while(|(i, _)| *i < position).filter(is_lacking).count();
     let text =
         || format!("reports at {} that its state lacks messages of {}", fact.at, h.name(sender));
-    tally::violates("I2", lacking as u64 >= count, None).then(|| by(h, "I2", life, &text()))
+    let holds = lacking as u64 >= count;
+    let merge_is_held = |(i, f): (usize, &Fact)| {
+        let during = |f: &Fetch<'_>| f.by == life && f.began < i && f.ended.is_none_or(|e| i < e.0);
+        matches!(&f.what, What::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
+            && fetches.iter().any(during)
+    };
+    let twice = !holds && ordered && h.facts_of(life).any(merge_is_held);
+    tally::violates("I2", holds, twice.then_some(Limit::OrderedOnBothSides))
+        .then(|| by(h, "I2", life, &text()))
 }
 
 /// I3: of a state in parts no more waits for the application than the window allows. (That views and
@@ -238,9 +251,9 @@ mod tests {
     fn a_full_window_passes_and_one_byte_more_breaks_i3() {
         let mut h = together();
         push(&mut h, B, What::StateUnread { bytes: 100, window: 100 });
-        assert_eq!(check(&h), []);
+        assert_eq!(check(&h, false), []);
         push(&mut h, B, What::StateUnread { bytes: 101, window: 100 });
-        assert_eq!(names(&check(&h)), ["I3"]);
+        assert_eq!(names(&check(&h, false)), ["I3"]);
     }
 
     /// B asks for the state of A, which knows one message when it is asked; B is given `state`,
@@ -258,7 +271,7 @@ mod tests {
         push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Given(id(A), 1)));
         happens(&mut h, m);
         phase(&mut h, Phase::AtRest);
-        check(&h)
+        check(&h, false)
     }
 
     #[test]
@@ -326,7 +339,7 @@ mod tests {
             push_at(&mut h, at, Some(B), What::StateFetched(OpId(1), StateEnded::Nobody));
         }
         push_at(&mut h, began + Duration::from_secs(60), Some(A), What::Consumes(None));
-        check(&h)
+        check(&h, false)
     }
 
     #[test]
@@ -343,6 +356,6 @@ mod tests {
         phase(&mut h, Phase::FinalRound);
         push(&mut h, B, What::FetchesState(OpId(1), Duration::from_secs(1)));
         push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Nobody));
-        assert_eq!(names(&check(&h)), ["I1"]);
+        assert_eq!(names(&check(&h, false)), ["I1"]);
     }
 }

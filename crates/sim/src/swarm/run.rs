@@ -282,7 +282,8 @@ impl Run {
         self.cluster.run_until(bound, is_one_group);
         // What is still in the air (late suspicions of the time before) gets another round.
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));
-        self.cluster.run_until(bound, is_one_group);
+        // A state request holds views back until it ends, at the latest by its deadline.
+        self.cluster.run_until(bound, |c| is_one_group(c) && !c.fetches_are_pending());
         self.cluster.note(What::Phase(Phase::Converged));
         is_one_group(&self.cluster)
     }

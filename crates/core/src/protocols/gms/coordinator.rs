@@ -63,9 +63,21 @@ impl Gms {
         if self.latest().is_some_and(|v| v.contains(src)) && !self.requests.goes(src) {
             return self.welcome_again(src, cx);
         }
+        if self.may_be_late_join(src, cx.now) {
+            return cx.drop_from_peer(DropReason::Stale, Some(src));
+        }
         if !self.requests.join(src, cx.now) {
             cx.drop_from_peer(DropReason::OverLimit, Some(src));
         }
+    }
+
+    /// Whether the request of `joiner` may have been delayed since before it was admitted and removed
+    /// again. Such requests arrive together, whereas a process that still wants to join keeps asking.
+    fn may_be_late_join(&mut self, joiner: Uuid, now: Time) -> bool {
+        self.late_joins.retain(|m, _| self.excluded.contains(m));
+        self.excluded.contains(&joiner)
+            && now.since(*self.late_joins.entry(joiner).or_insert(now))
+                < self.config.join_timeout / 2
     }
 
     /// The joiners of a view that waited are answered when it is installed, or the one that replaced

@@ -262,6 +262,7 @@ impl Gms {
             self.excluded.extend(previous.without(view));
         }
         self.excluded.retain(|m| !view.contains(*m));
+        self.late_joins.retain(|m, _| !view.contains(*m));
         while self.excluded.len() > MAX_EXCLUDED {
             self.excluded.pop_first();
         }

@@ -176,6 +176,8 @@ pub struct Gms {
     held: Held,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
+    /// When each of them first asked to join again.
+    late_joins: BTreeMap<Uuid, Time>,
     /// The highest view number heard of.
     highest_id: u64,
     /// As coordinator: whether the members know a view of ours that a difference can refer to.
@@ -233,6 +235,7 @@ impl Gms {
             contributions: 0,
             held: Held::new(limits),
             excluded: BTreeSet::new(),
+            late_joins: BTreeMap::new(),
             welcomes: BTreeMap::new(),
             start: None,
             unsynchronized: None,

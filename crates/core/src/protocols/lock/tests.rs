@@ -6,7 +6,7 @@ use crate::protocols::entry::{Entry, EntryConfig};
 use crate::protocols::primary::Minority;
 use crate::testkit::{Solo, exchange, pass_time};
 use crate::wire::{Encode, Message};
-use crate::{AppEvent, Command, GroupChange, PrimaryClaim, SendResult, View, ViewId};
+use crate::{AppEvent, Command, GroupChange, Primacy, PrimaryClaim, SendResult, View, ViewId};
 use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
