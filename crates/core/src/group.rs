@@ -54,6 +54,8 @@ pub struct PrimaryClaim {
     pub until: Time,
     /// What this member does outside the primary view.
     pub minority: Minority,
+    /// Whether the view is the first of its chain of primary views, so that no earlier state exists.
+    pub is_first: bool,
 }
 
 impl PrimaryClaim {

@@ -158,9 +158,9 @@ impl Shared {
     /// What this member says of its view from now on.
     pub(crate) fn set_claim(&self, claim: Option<PrimaryClaim>) {
         let until = match claim {
-            Some(PrimaryClaim { minority: Minority::Refuse, primacy: Primacy::Yes, until }) => {
-                until.0
-            }
+            Some(PrimaryClaim {
+                minority: Minority::Refuse, primacy: Primacy::Yes, until, ..
+            }) => until.0,
             Some(PrimaryClaim { minority: Minority::Refuse, .. }) => 0,
             Some(PrimaryClaim { minority: Minority::Report | Minority::Leave, .. }) | None => {
                 u64::MAX

@@ -2,6 +2,7 @@
 
 use rgroups_core::app::{self, SyncEnd, SyncOutcome};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::wire::{self, Body, Flags};
 use rgroups_core::{Command, Duration, OpId, SendResult, SyncLevel};
@@ -250,6 +251,26 @@ fn close_waits_for_ordered_messages_to_arrive() {
         let reported = |(_, f): (usize, &Fact)| matches!(f.what, What::Undelivered(_));
         let reported = c.history().facts_of(b).any(reported);
         assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
+    }
+}
+
+#[test]
+fn a_member_that_must_leave_a_minority_reports_its_queued_messages() {
+    for queued in [false, true] {
+        let plan = StackPlan::udp()
+            .with("MFC", "max_credits", "200000")
+            .insert_above("GMS", PrimaryConfig::default())
+            .with("PRIMARY", "quorum", "3")
+            .with("PRIMARY", "minority", "leave");
+        let mut c = group(23, plan);
+        let b = c.life("B").expect("running");
+        // B does not read its own multicasts, so its exclusion of the others frees no credit.
+        c.appetite("B", Appetite::Nothing);
+        send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
+        c.partition(&[&["A", "C"], &["B"]]);
+        assert!(c.run_until(120 * SECOND, |c| c.history().end_of(b).is_some()));
+        let reported = |(_, f): (usize, &Fact)| matches!(f.what, What::Undelivered(_));
+        assert_eq!(c.history().facts_of(b).any(reported), queued);
     }
 }
 

@@ -133,11 +133,10 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
         let Some(life) = f.life else { continue };
         match f.what {
             What::Handles { connections, timer } => {
-                last.insert(life, (connections, timer));
-                // A leak shows in every sample; the attempts of a discovery round in only one.
+                let previous = last.insert(life, (connections, timer));
+                // A leak shows in consecutive samples; the attempts of a discovery round in only one.
                 if quiet.zip(end).is_some_and(|(quiet, end)| (quiet..end).contains(&i)) {
-                    let least = at_rest.entry(life).or_insert(connections);
-                    *least = connections.min(*least);
+                    at_rest.insert(life, previous.map_or(connections, |p| connections.min(p.0)));
                 } else if quiet.is_none() && end.is_some_and(|end| i < end) {
                     at_rest.insert(life, connections);
                 }

@@ -28,11 +28,11 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     for f in &fetches {
         found.extend(in_time(h, f, &faults));
         found.extend(given_at_rest(h, f));
-        found.extend(another_cut(h, f));
+        found.extend(another_cut(h, f, &fetches));
     }
     let last: BTreeMap<Life, &Fetch<'_>> =
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
-    found.extend(last.values().filter_map(|f| gap(h, f)));
+    found.extend(last.values().filter_map(|f| gap(h, f, &fetches)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
     found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches, ordered)));
     found
@@ -60,10 +60,11 @@ fn needless_report(
     let text =
         || format!("reports at {} that its state lacks messages of {}", fact.at, h.name(sender));
     let holds = lacking as u64 >= count;
+    let latest = fetches.iter().rfind(|f| f.by == life && f.began < position && f.taken.is_some());
     let merge_is_held = |(i, f): (usize, &Fact)| {
-        let during = |f: &Fetch<'_>| f.by == life && f.began < i && f.ended.is_none_or(|e| i < e.0);
+        let during = |f: &Fetch<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
         matches!(&f.what, What::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
-            && fetches.iter().any(during)
+            && latest.is_some_and(during)
     };
     let twice = !holds && ordered && h.facts_of(life).any(merge_is_held);
     tally::violates("I2", holds, twice.then_some(Limit::OrderedOnBothSides))
@@ -126,6 +127,18 @@ impl Fetch<'_> {
         });
         asked.map(|(i, _)| i).collect()
     }
+
+    /// The first position from `since` on at which the provider was asked and had exactly this state.
+    fn cut(&self, h: &History, since: usize) -> Option<usize> {
+        let (provider, taken) = (self.provider(h)?, self.taken?);
+        self.asked(h, provider, since).into_iter().find(|i| known(h, provider, *i) == taken)
+    }
+
+    /// The start of the unbroken series of failed requests that this one repeats, or its own start.
+    fn first_attempt(&self, fetches: &[Fetch<'_>]) -> usize {
+        let earlier = fetches.iter().filter(|f| f.by == self.by && f.began < self.began);
+        earlier.rev().take_while(|f| f.taken.is_none()).last().map_or(self.began, |f| f.began)
+    }
 }
 
 /// I1: no call lasts longer than its time; but who does not run cannot notice.
@@ -171,15 +184,10 @@ fn known(h: &History, l: Life, until: usize) -> Vec<MessageId> {
 }
 
 /// I2: the state is what its provider knew when it was asked.
-fn another_cut(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
-    let (provider, taken) = (fetch.provider(h)?, fetch.taken?);
-    let answers =
-        |since| fetch.asked(h, provider, since).iter().any(|i| known(h, provider, *i) == taken);
-    // The unbroken series of earlier calls of this member that ended without a state.
-    let earlier = fetches(h).into_iter().filter(|f| f.by == fetch.by && f.began < fetch.began);
-    let failed = earlier.rev().take_while(|f| f.taken.is_none()).last();
-    let holds = answers(fetch.began);
-    let late = !holds && failed.is_some_and(|f| answers(f.began));
+fn another_cut(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
+    let provider = fetch.provider(h).filter(|_| fetch.taken.is_some())?;
+    let holds = fetch.cut(h, fetch.began).is_some();
+    let late = !holds && fetch.cut(h, fetch.first_attempt(fetches)).is_some();
     if !tally::violates("I2", holds, late.then_some(Limit::LateStateResponse)) {
         return None;
     }
@@ -205,14 +213,10 @@ fn twice(h: &History, l: Life) -> Option<Violation> {
 }
 
 /// I2: what the provider delivered after the cut the reader knows too, if both stayed in one group.
-fn gap(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
+fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
     let rest = h.phase(Phase::AtRest)?;
     let provider = fetch.provider(h)?;
-    let taken = fetch.taken?;
-    let cut = fetch
-        .asked(h, provider, fetch.began)
-        .into_iter()
-        .find(|i| known(h, provider, *i) == taken)?;
+    let cut = fetch.cut(h, fetch.began).or_else(|| fetch.cut(h, fetch.first_attempt(fetches)))?;
     let both = [fetch.by, provider];
     if both.iter().any(|l| h.departure_of(*l).is_some_and(|i| i < rest)) {
         return None;

@@ -109,6 +109,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
     let (mut due, mut again) = (0, 0);
     let transfers = Transfers::of(h);
     let mut slow_readers: BTreeSet<Life> = BTreeSet::new();
+    let mut pending_syncs: BTreeMap<Life, BTreeSet<MessageId>> = BTreeMap::new();
     let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
     // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
@@ -127,7 +128,13 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
                 joined.entry(h.id(life)).or_insert(f.at);
             }
             What::Consumes(Some(_)) => drop(slow_readers.insert(life)),
-            What::Consumes(None) => drop(slow_readers.remove(&life)),
+            What::Consumes(None) | What::Died { .. } | What::Left { .. } => {
+                slow_readers.remove(&life);
+            }
+            What::Sent(m) if h.message(*m).sync.is_some() => {
+                pending_syncs.entry(life).or_default().insert(*m);
+            }
+            What::Resolved(m, _) => drop(pending_syncs.entry(life).or_default().remove(m)),
             What::Trace(Trace::Control { to: None, .. }) => {
                 last_control.insert(h.id(life), f.at);
             }
@@ -163,7 +170,8 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
                 // A synchronous send is repeated while a state transfer or a slow reader delays it.
-                let held = !slow_readers.is_empty()
+                let is_waiting = pending_syncs.get(&life).is_some_and(|s| !s.is_empty());
+                let held = (is_waiting && !slow_readers.is_empty())
                     || h.life_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
                 again += counted(begins || held || is_older(&before, *of, Some(*to), *seqno));
             }

@@ -406,6 +406,8 @@ impl Serving {
     }
 
     pub(super) fn primacy_changed(&mut self, cx: &mut Cx<'_>) {
+        // A new chain starts with what its members have, even if the group's founder is gone.
+        self.copy.whole |= cx.group().primary.is_some_and(|claim| claim.is_first);
         self.end_gathering(cx);
         self.serve_held(cx);
         self.flush(cx);

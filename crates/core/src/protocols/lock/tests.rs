@@ -165,7 +165,7 @@ impl Locks {
 
     fn claim(&mut self, i: usize, primacy: Primacy, lasts: Duration) {
         let until = self.members[i].now + lasts;
-        let claim = PrimaryClaim { primacy, until, minority: Minority::Report };
+        let claim = PrimaryClaim { primacy, until, minority: Minority::Report, is_first: false };
         self.members[i].stack.inject_change(GroupChange::Primary(claim));
         self.members[i].event_up(Event::Primary(primacy));
         self.step();

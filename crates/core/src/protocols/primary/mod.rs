@@ -77,6 +77,8 @@ pub struct Primary {
     following: Option<Following>,
     /// This member has said that it leaves.
     resigned: bool,
+    /// Whether the last view that became primary here had no predecessor.
+    is_first: bool,
     view: Option<Epoch>,
     /// What was last made known.
     published: Option<Primacy>,
@@ -99,6 +101,7 @@ impl Primary {
             leading: None,
             following: None,
             resigned: false,
+            is_first: false,
             view: None,
             published: None,
             stated: None,
@@ -159,7 +162,8 @@ impl Primary {
                 (Primacy::Unknown, Time::ZERO)
             }
         };
-        PrimaryClaim { primacy, until, minority }
+        let is_first = self.stage == Stage::Formed && self.is_first;
+        PrimaryClaim { primacy, until, minority, is_first }
     }
 
     /// States what is new in the claim.
@@ -177,6 +181,7 @@ impl Primary {
     /// The installed view has become the primary one.
     fn form(&mut self, epoch: Epoch, cx: &mut Cx<'_>) {
         let view = epoch.id;
+        self.is_first = self.record.formed.is_none();
         self.record.form(epoch);
         self.stage = Stage::Formed;
         self.formed += 1;

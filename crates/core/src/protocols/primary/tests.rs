@@ -271,6 +271,7 @@ fn a_refused_view_rests() {
 #[test]
 fn a_claim_ends_by_itself() {
     let claim = |primacy| crate::PrimaryClaim {
+        is_first: false,
         primacy,
         until: Time::ZERO + LEASE,
         minority: Minority::Report,

@@ -28,7 +28,12 @@ pub(super) struct Served {
     at: Time,
     messages: usize,
     bytes: usize,
+    /// The last request and when it was answered.
+    last: Option<(Request, Time)>,
 }
+
+/// A retransmission request: who sent it, whose messages it names, and their sequence numbers.
+type Request = (Uuid, Uuid, SeqnoList);
 
 impl Served {
     /// Messages in one turn.
@@ -36,10 +41,23 @@ impl Served {
     /// Payload bytes in one turn.
     pub(super) const BYTES: usize = 8 * MOST_RESENT_BYTES;
 
+    /// Records a request, and returns whether it is a copy of the previous one. A requester waits
+    /// at least [`LEAST_PAUSE`] before it repeats a request, so the network made that copy.
+    pub(super) fn is_duplicate(&mut self, by: Uuid, of: Uuid, list: &SeqnoList, now: Time) -> bool {
+        let request = (by, of, list.clone());
+        let is_same =
+            |(last, at): &(Request, Time)| *last == request && now.since(*at) < COPY_DELAY;
+        let is_duplicate = self.last.as_ref().is_some_and(is_same);
+        if !is_duplicate {
+            self.last = Some((request, now));
+        }
+        is_duplicate
+    }
+
     /// Whether a message of `length` bytes may be sent again now. Counts it.
     pub(super) fn admits(&mut self, length: usize, now: Time) -> bool {
         if self.at != now {
-            *self = Self { at: now, ..Self::default() };
+            (self.at, self.messages, self.bytes) = (now, 0, 0);
         }
         let admitted = self.messages < Self::MESSAGES && self.bytes < Self::BYTES;
         if admitted {
@@ -124,6 +142,8 @@ impl Schedule {
 }
 
 const LEAST_PAUSE: Duration = Duration::from_millis(1);
+/// An identical request within this time is a duplicate. It is below [`LEAST_PAUSE`] to allow for jitter.
+const COPY_DELAY: Duration = Duration::from_micros(500);
 
 /// Requests and repetitions so far.
 #[derive(Debug, Default)]

@@ -7,7 +7,8 @@
 
 use super::flush_payload::Positions;
 use super::inbox::Source;
-use crate::protocols::reliable::sequence_number;
+use crate::event::StreamPosition;
+use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::queued::Path;
 use crate::wire::header::Sequencer2Header;
 use crate::wire::{Flags, Header, ProtId};
@@ -23,6 +24,8 @@ const ORDERED_POSITION: u8 = 9;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coverage {
     own: Option<i64>,
+    /// For unicasts, the connection that `own` counts in. Each connection starts again at 1.
+    connection: Option<i16>,
     ordered: Option<OrderedPosition>,
 }
 
@@ -59,12 +62,12 @@ pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
 impl Coverage {
     /// The sender's own stream up to `number`.
     pub(super) fn own(number: i64) -> Self {
-        Self { own: Some(number), ordered: None }
+        Self { own: Some(number), ..Self::default() }
     }
 
     /// The stream of the sequencer of `view` up to `number`.
     pub(super) fn ordered(view: u64, number: i64) -> Self {
-        Self { own: None, ordered: Some(OrderedPosition { view, number }) }
+        Self { ordered: Some(OrderedPosition { view, number }), ..Self::default() }
     }
 
     /// Whether it names a position in the stream in which `m` did not arrive.
@@ -83,8 +86,11 @@ impl Coverage {
         self.own > covered.own || covered.ordered.is_some_and(|at| self.ordered > Some(at))
     }
 
-    /// Extends it to what `other` covers.
+    /// Extends it to what `other`, the coverage of a later arrival, covers.
     pub(super) fn extend(&mut self, other: Self) {
+        if other.connection.is_some() && other.connection != self.connection {
+            (self.own, self.connection) = (None, other.connection);
+        }
         self.own = self.own.max(other.own);
         self.ordered = self.ordered.max(other.ordered);
     }
@@ -156,7 +162,7 @@ impl Streams {
 
     /// What the acknowledgement of `m`, a synchronous message of `src`, covers.
     pub(super) fn coverage_of(&self, src: Uuid, m: &Message) -> Coverage {
-        let mut coverage = Coverage { own: sequence_number(m), ordered: None };
+        let mut coverage = Coverage { ordered: None, ..self.position_of(m) };
         if let Some(Header::Sequencer2(h)) = m.headers.get(ProtId::SEQUENCER2)
             && tag::is_rgroups(src)
         {
@@ -180,7 +186,8 @@ impl Streams {
     pub(super) fn position_of(&self, m: &Message) -> Coverage {
         let ordered =
             m.ordered.as_ref().map(|m| OrderedPosition { view: self.view, number: m.number });
-        Coverage { own: sequence_number(m), ordered }
+        let connection = if m.is_multicast() { None } else { connection_id(m) };
+        Coverage { own: sequence_number(m), connection, ordered }
     }
 
     /// Whether `coverage` includes `m`, which arrives now.
@@ -189,7 +196,8 @@ impl Streams {
             let same_term = self.sequencer.is_some_and(|(_, since)| since <= at.view);
             self.view < at.view || (same_term && m.number <= at.number)
         });
-        ordered || sequence_number(m).is_some_and(|n| Some(n) <= coverage.own)
+        let Coverage { own, connection, .. } = self.position_of(m);
+        ordered || (own.is_some() && own <= coverage.own && connection == coverage.connection)
     }
 
     /// Whether all that `coverage` names of `source` has been passed to the application.
@@ -200,8 +208,14 @@ impl Streams {
             // The view change has delivered all that this member will get of that stream.
             Some(_) | None => true,
         };
-        coverage.own.is_none_or(|n| is_delivered(source, n, cx))
-            && coverage.ordered.is_none_or(ordered)
+        // Gaps in a replaced connection are never filled. A sender abandons a connection with
+        // unacknowledged messages only when it excludes the receiver, which also ends its waits.
+        let is_replaced = |conn_id| {
+            let query = Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id });
+            matches!(cx.ask_below(&query), Some(Answer::Held(true)))
+        };
+        let own = |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
+        coverage.own.is_none_or(own) && coverage.ordered.is_none_or(ordered)
     }
 }
 

@@ -259,7 +259,7 @@ impl Inboxes {
             }
             remove_finished(stretches);
         }
-        // Sequence numbers start again with a new connection.
+        // Nothing that an earlier answer covered can still arrive.
         if let ([only], []) = stretches.as_mut_slices()
             && only.owed.is_empty()
         {

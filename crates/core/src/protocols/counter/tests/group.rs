@@ -121,7 +121,7 @@ impl Group {
 
     pub(super) fn claim(&mut self, i: usize, primacy: Primacy) {
         let until = self.members[i].now + 3600 * SECOND;
-        let claim = PrimaryClaim { primacy, until, minority: Minority::Report };
+        let claim = PrimaryClaim { primacy, until, minority: Minority::Report, is_first: false };
         self.members[i].stack.inject_change(GroupChange::Primary(claim));
         self.members[i].event_up(Event::Primary(primacy));
     }

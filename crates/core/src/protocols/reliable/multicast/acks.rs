@@ -1,11 +1,11 @@
 //! NAKACK4's acknowledgements: receivers tell each sender what they have consumed; the sender drops
 //! what every member of the view has acknowledged, and waits when too much is not.
 //!
-//! A new member counts as having acknowledged what was dropped before it came, so nothing more goes
-//! until it speaks up. What its digest names must still be there then: between the digest and the
-//! view the coordinator, which is asked to suspend stability, acknowledges and drops nothing, and
-//! without its acknowledgement nobody else drops anything either. A member that is cut off for longer
-//! than that suspension can still drop it, and then tells the joiner to skip it.
+//! A joiner counts as having acknowledged the messages that were purged before it joined, and the
+//! sender purges nothing more until it acknowledges. Messages after the joiner's digest must still be
+//! available then. Between the digest and the view the coordinator withholds its acknowledgements, so
+//! no sender purges those messages. A sender that is unreachable for longer can purge them, and then
+//! tells the joiner to skip them.
 
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};

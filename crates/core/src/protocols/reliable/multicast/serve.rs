@@ -67,6 +67,9 @@ impl ReliableMulticast {
         let (Some(of), Some(list)) = (of, retransmit::requested(m)) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(requester));
         };
+        if self.served.is_duplicate(requester, of, list, cx.now) {
+            return cx.drop_from_peer(DropReason::Duplicate, Some(requester));
+        }
         let own = of == cx.local();
         let window = match self.senders.get(&of) {
             _ if own => &self.own.window,

@@ -213,6 +213,9 @@ impl ReliableUnicast {
         let Some(conn) = self.sends.get(&peer) else {
             return cx.drop_from_peer(DropReason::Stale, Some(peer));
         };
+        if self.served.is_duplicate(peer, cx.local(), list, cx.now) {
+            return cx.drop_from_peer(DropReason::Duplicate, Some(peer));
+        }
         let mut bytes = 0;
         let mut again = Vec::new();
         for seqno in list.iter().take(MOST_RESENT) {
