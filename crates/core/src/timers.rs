@@ -17,8 +17,12 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Arms `(layer, key)` for `at`, replacing what it was armed for.
+    /// Arms `(layer, key)` for `at`, replacing an earlier deadline. An unchanged deadline keeps its
+    /// position, so that a timer that is due still fires in this turn.
     pub fn arm(&mut self, layer: usize, key: TimerKey, at: Time) {
+        if self.armed(layer, key) == Some(at) {
+            return;
+        }
         self.disarm(layer, key);
         let slot = (at, self.next);
         self.next += 1;
@@ -121,6 +125,15 @@ mod tests {
         assert_eq!(t.next_deadline(), Some(Time(30)));
         t.disarm(0, TimerKey(1));
         assert!(t.is_empty());
+    }
+
+    #[test]
+    fn rearming_for_the_same_deadline_does_not_postpone_a_due_timer() {
+        let mut t = Timers::default();
+        t.arm(0, TimerKey(1), Time(3));
+        let h = t.horizon();
+        t.arm(0, TimerKey(1), Time(3));
+        assert_eq!(t.take_due(Time(5), h, |_| true), Some((0, TimerKey(1))));
     }
 
     #[test]

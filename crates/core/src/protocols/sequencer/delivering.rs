@@ -7,7 +7,7 @@
 use super::Sequencer;
 use super::fragments::is_partial;
 use super::seen::Seen;
-use super::void::is_void;
+use super::void::{ends_term, is_void};
 use crate::protocols::reliable::multicast_number;
 use crate::wire::header::{SequencerHeader, SequencerKind};
 use crate::wire::{self, Address, Decode, Header, ProtId, Reader};
@@ -205,6 +205,15 @@ impl Delivering {
         });
     }
 
+    /// Discards a message that `src` ordered for a view that this member was not in, or has left.
+    fn skip(&self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
+        let is_new = origin(src, m).is_none_or(|(author, seqno)| !self.seen.has(author, seqno));
+        if let Some(number) = multicast_number(m).filter(|_| is_new && !is_void(m)) {
+            cx.raise(Dir::Up, Event::skipped(src, number));
+        }
+        settle(src, m.receipt, cx);
+    }
+
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         for (src, messages) in core::mem::take(&mut self.early) {
             messages.iter().for_each(|m| settle(src, m.receipt, cx));
@@ -237,6 +246,13 @@ impl Sequencer {
                 ordered
             }
         };
+        let is_end = |m: &Message| self.view.as_ref().is_some_and(|view| ends_term(m, view));
+        if let Some(end) = ordered.iter().rposition(is_end) {
+            let held = self.delivering.early.remove(&src).unwrap_or_default();
+            for m in held.into_iter().chain(ordered.drain(..end)) {
+                self.delivering.skip(src, &m, cx);
+            }
+        }
         ordered.extract_if(.., |m| is_void(m)).for_each(|m| settle(src, m.receipt, cx));
         if ordered.is_empty() {
             return;
@@ -298,13 +314,7 @@ impl Sequencer {
             if let Some(Answer::Number(last)) = cx.ask_below(&Query::MergeBoundary(src)) {
                 let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
-                    let seen = |(of, own)| self.delivering.seen.has(of, own);
-                    if let Some(n) = multicast_number(&m)
-                        && !origin(src, &m).is_some_and(seen)
-                    {
-                        cx.raise(Dir::Up, Event::skipped(src, n));
-                    }
-                    settle(src, m.receipt, cx);
+                    self.delivering.skip(src, &m, cx);
                 }
             }
             if src == next {

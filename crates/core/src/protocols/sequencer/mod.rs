@@ -249,6 +249,7 @@ impl Sequencer {
         let returns = self.delivering.is_relieved(next) && !tag::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
             self.ordering.end_term(before);
+            void::announce_end_of_term(view, cx);
         }
         self.delivering.enter(former, view, local);
         self.ordering.forget_leavers(view, cx);
