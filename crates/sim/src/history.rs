@@ -294,7 +294,7 @@ pub enum What {
     ConnectedTo(Vec<Life>),
     /// Sampled at rest: everybody of whom it keeps an address or a window.
     Knows(Vec<Uuid>),
-    /// Sampled at rest: requests to join or leave, suspicions and merges that GMS is not done with.
+    /// Sampled at rest: unfinished joins, leaves, suspicions and merges, and RSVP ids that are in use.
     RequestsPending(u64),
     /// Sampled at rest: sends that were neither admitted nor refused.
     TokensOutstanding(u64),

@@ -165,6 +165,9 @@ impl Entry {
         if msg.sync.is_some() || msg.has(Flags::RSVP) {
             // Without a sequence number it could neither be repeated nor cover earlier messages.
             msg.flags -= Flags::NO_RELIABILITY;
+        } else if msg.has(Flags::NO_RELIABILITY) {
+            // If the message were lost, its id would stay in use for ever.
+            msg.flags -= Flags::RSVP_NB;
         }
         if let (Some(op), Some(at)) = (send.op, deadline) {
             cx.arm(TimerKey(op.0), at);

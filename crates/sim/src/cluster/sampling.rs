@@ -49,7 +49,8 @@ impl Cluster {
             let Some(process) = self.members[i].process.as_ref() else { continue };
             let (life, stack) = (process.life, process.node.stack());
             let (tokens, unserved) = (stack.tokens_outstanding(), unserved(stack));
-            let pending = gauge(stack, &["view_handler_size", "merge_in_progress"]);
+            let pending =
+                gauge(stack, &["view_handler_size", "merge_in_progress", "pending_rsvp_requests"]);
             let addresses = stack.group().addresses.known().map(|(m, _)| m);
             let known = addresses.chain(windows(stack).into_iter().map(|w| w.peer)).collect();
             self.record(Some(life), What::Knows(known));

@@ -33,7 +33,7 @@ use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
 use flush::{FLUSH, Flushes};
-use waiting::{Counters, Sync};
+use waiting::{Counters, Sync, Unadmitted};
 
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
@@ -50,8 +50,8 @@ crate::attributes! {
     }
 }
 
-/// Ids have 14 bits; with half of them in use further sends wait, so that a late acknowledgement
-/// meets a free id and not somebody else's.
+/// Ids have 14 bits. An id is in use until every addressee has answered or left, even after a timeout.
+/// With half of the ids in use, further sends wait.
 const ID_MASK: u16 = 0x3fff;
 pub(crate) const MAX_OUTSTANDING: usize = 0x2000;
 
@@ -65,8 +65,8 @@ pub struct Rsvp {
     config: RsvpConfig,
     next_id: u16,
     syncs: BTreeMap<u16, Sync>,
-    /// Messages that flow control has not admitted yet: whose, and the copy for whom.
-    unadmitted: BTreeMap<u64, (u16, Option<Uuid>)>,
+    /// Messages that flow control has not admitted yet, by the key of their token.
+    unadmitted: BTreeMap<u64, Unadmitted>,
     next_key: u64,
     /// Members of other toolkits that have RSVP, as they have acknowledged something.
     answerers: BTreeSet<Uuid>,
@@ -140,7 +140,12 @@ impl Protocol for Rsvp {
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        let Some((id, copy_for)) = self.unadmitted.remove(&key) else { return };
+        let Some(Unadmitted { id, copy_for, caller }) = self.unadmitted.remove(&key) else {
+            return;
+        };
+        if let Some(caller) = caller {
+            cx.resolve(caller, how.clone());
+        }
         if let Err(why) = how {
             return self.refused(id, copy_for, why, cx);
         }

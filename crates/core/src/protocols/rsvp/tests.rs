@@ -310,6 +310,35 @@ fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
     assert!(c.outcome(0, beyond).is_some());
 }
 
+#[test]
+fn a_late_acknowledgement_does_not_complete_a_send_that_could_reuse_its_id() {
+    for cancel in [false, true] {
+        let mut c = cluster(2);
+        c.consuming[1] = false;
+        let short = app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
+        let first = send(&mut c, cast(), short);
+        c.step();
+        if cancel {
+            c.cancel(0, first);
+        }
+        c.run(SECOND);
+        // Sends to itself use up the other ids.
+        for _ in 0..ID_MASK {
+            let own = wire::Message::unicast(c.id(0), Body::Empty);
+            send(&mut c, own, sync(SyncLevel::OnReceive));
+            c.step();
+        }
+        let second = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+        c.step();
+        consume_as(&mut c, 1, crate::Disposition::Handled);
+        assert_eq!(c.result(0, second), None, "only the first message was consumed");
+        c.resume(1);
+        c.step();
+        assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(2));
+        assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
+    }
+}
+
 /// Member `i` consumes its oldest unread delivery with this disposition.
 fn consume_as(c: &mut Cluster, i: usize, disposition: crate::Disposition) {
     let consumed = c.unread[i].remove(0).consumed();

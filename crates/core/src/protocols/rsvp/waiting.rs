@@ -11,6 +11,7 @@ use crate::{
     SyncLevel, Time, TimerKey, Trace, Uuid, View, Withdrawal, tag,
 };
 use alloc::vec::Vec;
+use core::mem;
 
 /// A synchronous send that is not over.
 #[derive(Debug)]
@@ -39,6 +40,18 @@ pub(super) struct Sync {
     /// This member is named in `to`: its own consumption is awaited, not only its copy.
     names_self: bool,
     pub(super) multicast: Option<SyncMulticast>,
+    /// The wait has ended. The entry only reserves the id until the awaited members have answered.
+    expired: bool,
+}
+
+/// A synchronous message that flow control has not admitted yet.
+#[derive(Debug)]
+pub(super) struct Unadmitted {
+    pub(super) id: u16,
+    /// The addressee, if this is one copy of a message to a subset.
+    pub(super) copy_for: Option<Uuid>,
+    /// The call that waits only for the admission (`RSVP_NB`).
+    pub(super) caller: Option<SendToken>,
 }
 
 /// What became of synchronous sends.
@@ -160,8 +173,9 @@ impl Rsvp {
                 failed: Vec::new(),
                 not_receiving: Vec::new(),
                 left,
-                unadmitted: if background { 0 } else { copies },
-                admitted: background,
+                unadmitted: copies,
+                admitted: false,
+                expired: false,
             },
         );
         if let Some(at) = request.until {
@@ -180,32 +194,28 @@ impl Rsvp {
             if msg.is_multicast() && request.level != SyncLevel::OnReceive {
                 self.streams.stamp(msg, cx);
             }
-            if !background {
-                msg.token = Some(self.ride(id, None, op, cx));
-            }
+            let caller = msg.token.take();
+            let op = op.or(caller.as_ref().and_then(SendToken::op));
+            msg.token = Some(self.track(Unadmitted { id, copy_for: None, caller }, op, cx));
             return Flow::Pass;
         }
-        let whole = core::mem::take(msg);
+        let whole = mem::take(msg);
         for m in awaited {
             let mut copy = whole.clone();
             copy.dest = Some(m.into());
-            copy.token = Some(self.ride(id, Some(m), op, cx));
+            copy.token =
+                Some(self.track(Unadmitted { id, copy_for: Some(m), caller: None }, op, cx));
             cx.send_down(copy);
         }
         self.finish_if_complete(id, cx);
         Flow::Stop
     }
 
-    fn ride(
-        &mut self,
-        id: u16,
-        copy_for: Option<Uuid>,
-        op: Option<OpId>,
-        cx: &mut Cx<'_>,
-    ) -> SendToken {
+    /// Returns the token that tells this layer whether the message was admitted.
+    fn track(&mut self, message: Unadmitted, op: Option<OpId>, cx: &mut Cx<'_>) -> SendToken {
         let key = self.next_key;
         self.next_key += 1;
-        self.unadmitted.insert(key, (id, copy_for));
+        self.unadmitted.insert(key, message);
         cx.own_token_for(key, op)
     }
 
@@ -337,8 +347,8 @@ impl Rsvp {
             let lacks = |m: &&Uuid| !sync.have_it.contains(m);
             let to: Vec<Uuid> = sync.awaited.iter().filter(lacks).copied().collect();
             if sync.admitted && !to.is_empty() {
-                missing.extend(&to);
-                again.push((sync.wire_id, to));
+                missing.extend(to.iter().filter(|_| !sync.expired));
+                again.push((sync.wire_id, to, sync.expired));
             }
         }
         missing.sort_unstable();
@@ -346,8 +356,11 @@ impl Rsvp {
         if !missing.is_empty() {
             cx.raise(Dir::Down, Event::Unacknowledged(missing));
         }
-        for (id, to) in again {
+        for (id, to, expired) in again {
             self.probe(id, &to, cx);
+            if expired {
+                continue;
+            }
             self.counters.repeats += to.len() as u64;
             cx.raise(Dir::Down, Event::RepeatSync { id, to });
         }
@@ -364,28 +377,41 @@ impl Rsvp {
         }
     }
 
+    /// Ends the wait, unless it has already expired. The id stays in use while an answer can still
+    /// arrive, because a later send with the same id would take that answer for its own.
     pub(super) fn finish(&mut self, id: u16, end: SyncEnd, cx: &mut Cx<'_>) {
-        let Some(sync) = self.remove(id, cx) else { return };
+        let Some(sync) = self.syncs.get_mut(&id) else { return };
         // A deadline or a close can coincide with the view that removes the last awaited member.
         let is_settled = sync.awaited.is_empty() && end != SyncEnd::Abandoned;
         let end = if is_settled { SyncEnd::Complete } else { end };
-        self.counters.end(end);
-        if sync.token.is_some() && end == SyncEnd::Abandoned {
-            self.unreported_failures.extend(&sync.failed);
-        } else if let Some(op) = sync.op {
-            self.reports.record(op, Reporter::Send, &sync.failed);
+        if !mem::replace(&mut sync.expired, true) {
+            self.counters.end(end);
         }
-        if let Some(token) = sync.token {
+        let op = sync.op.take();
+        if let Some(token) = sync.token.take() {
+            if end == SyncEnd::Abandoned {
+                self.unreported_failures.extend(&sync.failed);
+            } else if let Some(op) = op {
+                self.reports.record(op, Reporter::Send, &sync.failed);
+            }
             let outcome = SyncOutcome {
-                acknowledged: sync.acknowledged,
-                left: sync.left,
-                failed: sync.failed,
-                not_receiving: sync.not_receiving,
-                by_stability: sync.by_stability,
-                missing: sync.awaited,
+                acknowledged: mem::take(&mut sync.acknowledged),
+                left: mem::take(&mut sync.left),
+                failed: mem::take(&mut sync.failed),
+                not_receiving: mem::take(&mut sync.not_receiving),
+                by_stability: mem::take(&mut sync.by_stability),
+                missing: sync.awaited.clone(),
                 end,
             };
             cx.resolve_sync(token, outcome);
+        }
+        // A JGroups member that has never answered probably has no RSVP.
+        sync.awaited.retain(|m| tag::is_rgroups(*m) || self.answerers.contains(m));
+        if sync.awaited.is_empty() || end == SyncEnd::Closed {
+            self.remove(id, cx);
+        } else {
+            sync.until = None;
+            cx.disarm(TimerKey(u64::from(id)));
         }
     }
 
@@ -419,6 +445,9 @@ impl Rsvp {
         let ids: Vec<u16> = self.syncs.keys().copied().collect();
         for id in ids {
             self.finish(id, SyncEnd::Closed, cx);
+        }
+        for caller in mem::take(&mut self.unadmitted).into_values().filter_map(|m| m.caller) {
+            cx.resolve(caller, Err(SendRefusal::Closed));
         }
     }
 
