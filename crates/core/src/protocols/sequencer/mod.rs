@@ -395,9 +395,7 @@ impl Protocol for Sequencer {
             return self.receive_forwards(batch, cx);
         }
         self.receive_ordered(batch, cx);
-        if self.sequencer() == Some(batch.src) {
-            self.uniform.passes(batch);
-        }
+        self.uniform.passes(batch);
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -470,7 +468,7 @@ impl Protocol for Sequencer {
                 Some(Answer::Held(true))
             }
             Query::Sequencer => Some(Answer::Members(self.sequencer().into_iter().collect())),
-            Query::DeliveredAhead if self.uniform.is_overtaken() => {
+            Query::DeliveredAhead if self.uniform.is_overtaken(self.sequencer()) => {
                 Some(Answer::DeliveredAhead(true))
             }
             _ => None,

@@ -32,6 +32,9 @@ pub(super) struct Uniform {
     of_members: BTreeMap<Uuid, Reach>,
     of_sequencers: BTreeMap<Uuid, Reach>,
     in_view: InView,
+    /// Each member's last multicast that bypassed total order. It outlasts the view, because such a
+    /// message of the next sequencer can be delivered before the view in which it orders.
+    passed: BTreeMap<Uuid, i64>,
 }
 
 #[derive(Debug, Default)]
@@ -41,8 +44,6 @@ struct InView {
     announced: Option<i64>,
     /// The application was told that nothing is uniform.
     warned: bool,
-    /// The last multicast of the sequencer that went up outside of the order.
-    passed: i64,
 }
 
 #[derive(Debug)]
@@ -142,10 +143,13 @@ impl Uniform {
         });
     }
 
-    /// These multicasts of the sequencer go up outside of the order.
+    /// Records multicasts that bypass total order.
     pub(super) fn passes(&mut self, batch: &Batch) {
         let numbers = batch.messages().iter().filter_map(|m| multicast_number(m));
-        self.in_view.passed = numbers.fold(self.in_view.passed, i64::max);
+        if let Some(last) = numbers.max() {
+            let passed = self.passed.entry(batch.src).or_default();
+            *passed = last.max(*passed);
+        }
     }
 
     /// Says what is new, and delivers what all have.
@@ -184,6 +188,7 @@ impl Uniform {
     pub(super) fn leave_view(&mut self, next: &View, cx: &mut Cx<'_>) {
         self.give_up(cx);
         self.in_view = InView::default();
+        self.passed.retain(|m, _| next.contains(*m));
         for known in [&mut self.of_members, &mut self.of_sequencers] {
             known.retain(|m, (view, _)| next.contains(*m) && *view >= next.id.id);
         }
@@ -202,9 +207,10 @@ impl Uniform {
         self.held.iter().find(|h| h.first > 0).map(|h| h.first - 1)
     }
 
-    /// Whether something has overtaken what waits.
-    pub(super) fn is_overtaken(&self) -> bool {
-        self.delivered().is_some_and(|n| n < self.in_view.passed)
+    /// Whether a multicast of `sequencer` has overtaken the messages that wait.
+    pub(super) fn is_overtaken(&self, sequencer: Option<Uuid>) -> bool {
+        let passed = sequencer.and_then(|m| self.passed.get(&m));
+        self.delivered().zip(passed).is_some_and(|(delivered, passed)| delivered < *passed)
     }
 
     /// Whether messages of this sender wait.
