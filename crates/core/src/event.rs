@@ -167,6 +167,14 @@ pub enum Event {
         /// The sequence number of the last one.
         last: i64,
     },
+    /// Up, from SEQUENCER to state transfer: a message was ordered again and is not delivered, because
+    /// this member has delivered it before.
+    OrderedAgain {
+        /// The member that sent it.
+        author: Uuid,
+        /// The author's own sequence number.
+        seqno: i64,
+    },
     /// Down, from the entry layer to state transfer: fetch a state.
     FetchState(FetchState),
     /// Down, from the entry layer to state transfer: the application's answer to a request.

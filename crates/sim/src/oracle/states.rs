@@ -230,7 +230,24 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violatio
     });
     // What the reader sends itself it need not be given.
     let due = |m: &MessageId| h.message(*m).reliable && h.message(*m).sender != fetch.by;
-    let m = { lacking }.find(|m| due(m) && tally::violates("I2", has.contains(m), limit))?;
+    // The reader delivered it before the state, and reported the loss when it was ordered again.
+    let undone = |m: &MessageId| {
+        let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
+        let delivered = own().any(|(i, f)| {
+            i < fetch.began && matches!(f.what, What::Delivered { message, .. } if message == *m)
+        });
+        let sender = h.id(h.message(*m).sender);
+        let reported = own().any(|(i, f)| {
+            i > cut
+                && matches!(f.what, What::Trace(Trace::MissingFromState { from, .. }) if from == sender)
+        });
+        (delivered && reported).then_some(Limit::OrderedOnBothSides)
+    };
+    let is_lost = |m: &MessageId| {
+        let limit = if has.contains(m) { limit } else { limit.or_else(|| undone(m)) };
+        tally::violates("I2", has.contains(m), limit)
+    };
+    let m = { lacking }.find(|m| due(m) && is_lost(m))?;
     let text = format!("#{} is neither in it nor delivered after it", m.0);
     Some(fetch.violation(h, "I2", &text))
 }

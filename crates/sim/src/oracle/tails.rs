@@ -370,13 +370,15 @@ impl<'a> Run<'a> {
             || may_fail && (gone_on() || unknown.of.iter().any(unheard))
     }
 
-    /// Whether a member that keeps no copies names its sequencer, which a merge has replaced.
+    /// Whether a member that keeps no copies names its sequencer, which a merge has replaced or brought
+    /// back from another subgroup.
     fn merge_relieved(&self, p: &Passage, unknown: &Unknown) -> bool {
         let sequencer = p.from.coordinator();
         self.ordered
             && !tag::repairs_tails(self.h.id(p.life))
             && p.to.is_merge()
-            && p.to.members[1..].contains(&sequencer)
+            && p.to.contains(sequencer)
+            && (p.to.coordinator() != sequencer || p.to.reunites(self.h.id(p.life), sequencer))
             && unknown.of.contains(&sequencer)
     }
 

@@ -442,6 +442,9 @@ impl Sequencer {
             if self.delivering.reunited.contains(&sender) {
                 cx.raise(Dir::Down, Event::DeliveredInAnotherView);
             }
+            if !own && !partial && tag::is_rgroups(sender) {
+                cx.raise(Dir::Up, Event::OrderedAgain { author: sender, seqno });
+            }
             return false;
         }
         self.delivering.reunited.remove(&sender);
@@ -460,17 +463,17 @@ impl Sequencer {
     }
 }
 
-/// Whether `view` is a merge that replaces this subgroup's sequencer without an agreement on the end of
-/// its stream. The sequencer orders until it installs `view` itself, and members that have already
-/// done so do not deliver those messages.
+/// Whether `view` is a merge that ends the sequencer's stream for this subgroup without an agreement on
+/// its last message. That happens if it replaces the sequencer, or if the sequencer comes from another
+/// subgroup. Members that have installed `view` do not deliver the rest of that stream.
 fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
     let sequencer = before.coordinator();
     let stays = |m: Uuid| view.contains(m) && view.together(local, m);
     view.is_merge()
-        && view.coordinator() != sequencer
+        && view.contains(sequencer)
+        && (view.coordinator() != sequencer || !stays(sequencer))
         && tag::is_rgroups(sequencer)
         && !tag::repairs_tails(local)
-        && stays(sequencer)
         && before.members.iter().any(|m| *m != local && stays(*m))
 }
 

@@ -227,8 +227,9 @@ fn what_fits_no_view_or_is_of_later_is_counted_and_nothing_else() {
 fn who_asks_for_what_is_stable_is_told_the_vector_now_and_then() {
     let mut g = group(3);
     a_round(&mut g);
-    let ask = || {
-        let list: SeqnoList = [1].into_iter().collect();
+    // Each names another unsent number too, so that none is a duplicate.
+    let ask = |n: i64| {
+        let list: SeqnoList = [1, 100 + n].into_iter().collect();
         let header = Header::NakAck(NakAckHeader::XmitReq(Some(tagged(1).into())));
         let body = Body::object(Object::SeqnoList(list));
         let mut m = wire::Message::unicast(tagged(1), body).with_header(ProtId::NAKACK2, header);
@@ -236,8 +237,8 @@ fn who_asks_for_what_is_stable_is_told_the_vector_now_and_then() {
         m
     };
     let mut answers = Vec::new();
-    for _ in 0..100 {
-        g[0].arrive(2, ask());
+    for n in 0..100 {
+        g[0].arrive(2, ask(n));
         answers.extend(g[0].sent());
     }
     assert_eq!(answers.len(), 1, "within half a second one answer");

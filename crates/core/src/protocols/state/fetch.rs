@@ -444,9 +444,17 @@ impl StateTransfer {
             cx.settle(owed);
         }
         if left_out.missing > 0 {
-            let (from, count) = (batch.src, left_out.missing);
-            cx.trace(|| Trace::MissingFromState { from, count });
-            cx.tell(AppEvent::MissingFromState { from, count });
+            report_missing(batch.src, left_out.missing, cx);
+        }
+    }
+
+    /// Reports a duplicate whose first delivery was undone by a state that lacks it. The provider
+    /// delivers it now, so the two members diverge.
+    pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64, cx: &mut Cx<'_>) {
+        if let Fetch::Asking(a) = &mut self.fetch {
+            a.held.ordered_again(author, seqno);
+        } else if self.counters.states_received > 0 && !self.contained.applied.has(author, seqno) {
+            report_missing(author, 1, cx);
         }
     }
 
@@ -460,9 +468,15 @@ impl StateTransfer {
                     cx.deliver_up(batch);
                 }
                 Item::View(view) => cx.raise(Dir::Up, Event::View(view)),
+                Item::OrderedAgain(author, seqno) => self.ordered_again(author, seqno, cx),
             }
         }
     }
+}
+
+fn report_missing(from: Uuid, count: u64, cx: &mut Cx<'_>) {
+    cx.trace(|| Trace::MissingFromState { from, count });
+    cx.tell(AppEvent::MissingFromState { from, count });
 }
 
 /// What the exception of a peer says.

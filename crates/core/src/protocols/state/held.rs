@@ -17,6 +17,8 @@ const LEAST: u64 = 128;
 pub(super) enum Item {
     Messages(Batch),
     View(Arc<View>),
+    /// See [`Event::OrderedAgain`](crate::Event::OrderedAgain).
+    OrderedAgain(Uuid, i64),
 }
 
 /// Everything that waits. Messages with flow control are not counted here: as long as they are not
@@ -32,6 +34,10 @@ pub(super) struct Held {
 impl Held {
     pub(super) fn view(&mut self, v: Arc<View>) {
         self.items.push_back(Item::View(v));
+    }
+
+    pub(super) fn ordered_again(&mut self, author: Uuid, seqno: i64) {
+        self.items.push_back(Item::OrderedAgain(author, seqno));
     }
 
     pub(super) fn messages(&mut self, batch: Batch) {

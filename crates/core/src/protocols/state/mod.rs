@@ -228,6 +228,10 @@ impl Protocol for StateTransfer {
                 self.contained.skip(*of, *after, *last);
                 Flow::Stop
             }
+            (Dir::Up, Event::OrderedAgain { author, seqno }) => {
+                self.ordered_again(*author, *seqno, cx);
+                Flow::Stop
+            }
             (Dir::Up, Event::View(view)) => {
                 self.contained.contents.enter(view);
                 self.contained.applied.enter(view);

@@ -242,16 +242,23 @@ fn what_the_requests_of_one_turn_are_answered_with_is_bounded() {
         a.send(text("x"), None);
     }
     a.sent();
-    let request = || {
-        let list: wire::SeqnoList = (1..=KEPT).collect();
+    // Each names another unsent number too, so that none is a duplicate.
+    let request = |n: usize| {
+        let list: wire::SeqnoList = (1..=KEPT).chain([KEPT + 1 + n as i64]).collect();
         let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
         retransmit::request(id(1).into(), ProtId::NAKACK2, header, list)
     };
     let flood = Served::MESSAGES / KEPT as usize + 1;
-    a.arrive_all(2, (0..flood).map(|_| request()));
+    a.arrive_all(2, (0..flood).map(request));
     assert_eq!(a.sent().len(), Served::MESSAGES);
     a.run(MS);
     a.sent();
-    a.arrive(2, request());
+    a.arrive(2, request(0));
     assert_eq!(a.sent().len(), KEPT as usize, "whoever asks again is served");
+    a.arrive(2, request(0));
+    assert!(a.sent().is_empty(), "a duplicate is not answered");
+    a.run(MS);
+    a.sent();
+    a.arrive(2, request(0));
+    assert_eq!(a.sent().len(), KEPT as usize, "a repeated request is");
 }
