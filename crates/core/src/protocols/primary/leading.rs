@@ -172,7 +172,7 @@ impl Primary {
             Step::Asking if lead.records.len() == lead.others.len() => {
                 let mut records = core::mem::take(&mut lead.records);
                 records.insert(cx.local(), self.record.clone());
-                let past = Past::of(&records);
+                let past = Past::of(&records).without(&self.record.resigned);
                 let admitted = past.admits(&voters, &self.record.resigned, rules);
                 #[cfg(feature = "mutants")]
                 let admitted = admitted || cx.mutant(crate::mutants::Mutant::MinorityIsPrimary);

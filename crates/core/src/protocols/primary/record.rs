@@ -4,6 +4,7 @@ use super::rules::Rules;
 use crate::{Uuid, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
 /// A view that is, or may have become, a primary one.
@@ -68,7 +69,9 @@ impl Past {
     /// From what each of them knows, who are all in one view now and so agree to no earlier one any
     /// more.
     pub(super) fn of(records: &BTreeMap<Uuid, Record>) -> Self {
-        let formed = records.values().filter_map(|r| r.formed.as_ref()).max_by_key(|e| e.id);
+        // Of two copies of an epoch, the shorter one reflects more resignations.
+        let formed = records.values().filter_map(|r| r.formed.as_ref());
+        let formed = formed.max_by_key(|e| (e.id, Reverse(e.voters.len())));
         let newer = |e: &Epoch| formed.is_none_or(|f| e.id > f.id);
         let mut open: BTreeMap<ViewId, &Epoch> = BTreeMap::new();
         for e in records.values().flat_map(|r| &r.attempts).filter(|e| newer(e)) {
@@ -81,6 +84,18 @@ impl Past {
         };
         let open = open.into_values().filter(|e| all_agreed(e)).cloned().collect();
         Self { formed: formed.cloned(), open }
+    }
+
+    /// Removes the members that have resigned. A resignation is not retransmitted, so this is how
+    /// the leader passes it on to members that missed it.
+    pub(super) fn without(mut self, resigned: &BTreeSet<Uuid>) -> Self {
+        for epoch in self.formed.iter_mut().chain(&mut self.open) {
+            let voters = staying(&epoch.voters, resigned);
+            if !voters.is_empty() {
+                epoch.voters = voters;
+            }
+        }
+        self
     }
 
     fn epochs(&self) -> impl Iterator<Item = &Epoch> {
