@@ -332,7 +332,22 @@ impl<'a> Run<'a> {
                 && self.h.facts[q.at].at >= unknown.since + NEARLY_A_SECOND
         };
         self.passages.iter().any(still_merging)
-            || lives.iter().any(|q| went_with_others(self.h, *q, p, unknown))
+            || (lives.iter().copied().chain(self.joined_by_skipped_merge(p)))
+                .any(|q| went_with_others(self.h, q, p, unknown))
+    }
+
+    /// The members of a merged view that `p` waited for and never installed, as far as they are in
+    /// its next view. It expects their reports too.
+    fn joined_by_skipped_merge(&self, p: &Passage) -> Vec<Life> {
+        let waited_for = |id: ViewId| {
+            self.h.facts_of(p.life).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
+                matches!(f.what, What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
+            })
+        };
+        let is_skipped = |v: &View| v.id.id > p.from.id.id && v.id != p.to.id && waited_for(v.id);
+        let merges = self.passages.iter().map(|q| &q.to).filter(|v| v.is_merge() && is_skipped(v));
+        let members = merges.flat_map(|v| v.members.iter()).filter(|m| p.to.contains(**m));
+        members.filter_map(|m| self.h.life_of(*m)).collect()
     }
 
     /// Whether the survivors' windows of a removed member may not join up.
