@@ -124,7 +124,13 @@ fn false_event(
     };
     let timed_out = until >= since + NEARLY_A_SECOND;
     let follows_merge = || views.iter().any(|(i, v)| *i <= stay.span.start && v.is_merge());
-    let limit = if raised.is_some_and(|i| i > stay.span.start) {
+    // The traces of a turn are recorded before its views, so the order comes from the traces.
+    let passes =
+        |w: &What| matches!(w, What::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
+    let is_in_turn = |f: &Fact| f.at == h.facts[stay.span.start].at;
+    let passed = h.facts_of(life).filter(|(_, f)| passes(&f.what) && is_in_turn(f)).last();
+    let installed = passed.map_or(stay.span.start, |(i, _)| i.min(stay.span.start));
+    let limit = if raised.is_some_and(|i| i > installed) {
         // The author need not deliver it: it may want no copy, or depart first.
         (c.ordered && follows_merge()).then_some(Limit::OrderedOnBothSides)
     } else if timed_out && was_unreachable(h, faults, &members, since, until) {
