@@ -292,7 +292,8 @@ impl Rsvp {
         let Some(sync) = self.syncs.get_mut(&id).filter(probed) else { return };
         let Some(at) = sync.awaited.iter().position(|m| *m == by) else { return };
         sync.failed.push(sync.awaited.remove(at));
-        if sync.token.is_none() {
+        // The outcome of an expired send has already listed the member as missing.
+        if sync.token.is_none() && !sync.expired {
             self.unreported_failures.insert(by);
         }
         self.counters.failures_told += 1;
