@@ -32,7 +32,7 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     }
     let last: BTreeMap<Life, &Fetch<'_>> =
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
-    found.extend(last.values().filter_map(|f| gap(h, f, &fetches)));
+    found.extend(last.values().filter_map(|f| gap(h, f, &fetches, ordered)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
     found.extend((0..h.facts.len()).find_map(|i| needless_report(h, i, &fetches, ordered)));
     found
@@ -213,7 +213,7 @@ fn twice(h: &History, l: Life) -> Option<Violation> {
 }
 
 /// I2: what the provider delivered after the cut the reader knows too, if both stayed in one group.
-fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violation> {
+fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> Option<Violation> {
     let rest = h.phase(Phase::AtRest)?;
     let provider = fetch.provider(h)?;
     let cut = fetch.cut(h, fetch.began).or_else(|| fetch.cut(h, fetch.first_attempt(fetches)))?;
@@ -241,7 +241,7 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<Violatio
             i > cut
                 && matches!(f.what, What::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
-        (delivered && reported).then_some(Limit::OrderedOnBothSides)
+        (ordered && delivered && reported).then_some(Limit::OrderedOnBothSides)
     };
     let is_lost = |m: &MessageId| {
         let limit = if has.contains(m) { limit } else { limit.or_else(|| undone(m)) };

@@ -70,6 +70,9 @@ pub struct Rsvp {
     next_key: u64,
     /// Members of other toolkits that have RSVP, as they have acknowledged something.
     answerers: BTreeSet<Uuid>,
+    /// How many acknowledgements a JGroups member may still send for a wire id that was released
+    /// without its answer. They belong to earlier sends, so they are ignored.
+    late_acks: BTreeMap<(Uuid, i16), u64>,
     /// That a member may have none was said.
     warned: bool,
     /// Members whose failure no caller has seen. The next outcome reports it.
@@ -93,6 +96,7 @@ impl Rsvp {
             unadmitted: BTreeMap::new(),
             next_key: 0,
             answerers: BTreeSet::new(),
+            late_acks: BTreeMap::new(),
             warned: false,
             unreported_failures: BTreeSet::new(),
             reports: reports::Reports::default(),

@@ -384,3 +384,52 @@ fn a_jgroups_sender_gets_no_acknowledgement_for_a_failed_message() {
     c.run(11 * SECOND);
     assert_eq!(c.outcome(0, op).map(|o| &o.missing[..]), Some(&[c.id(1)][..]));
 }
+
+#[test]
+fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its_id() {
+    let ids = [tagged(1), id(2)].into();
+    let mut c = Cluster::of(ids, &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    c.consuming[1] = false;
+    // JGroups does not report that a message is waiting for the application.
+    c.lose = Box::new(|from, _, m| {
+        let header = m.headers.get(ProtId::RSVP);
+        let is_receipt = |h: &RsvpHeader| level_of(h.id) == Some(SyncLevel::OnReceive);
+        from == id(2) && matches!(header, Some(Header::Rsvp(h)) if is_receipt(h))
+    });
+    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    c.run(SECOND);
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "it may have no RSVP");
+    for _ in 0..ID_MASK {
+        let own = wire::Message::unicast(c.id(0), Body::Empty);
+        send(&mut c, own, sync(SyncLevel::OnReceive));
+        c.step();
+    }
+    let second = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    consume_as(&mut c, 1, crate::Disposition::Handled);
+    assert_eq!(c.result(0, second), None, "only the first message was consumed");
+    c.resume(1);
+    c.step();
+    assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(2));
+}
+
+#[test]
+fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
+    let ids = [1, 2].map(|n| crate::tag::tagged(n << 32, n, crate::tag::FLUSH));
+    let mut c = Cluster::of(ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
+    c.lose = Box::new(move |_, to, m| to == ids[1] && m.has(Flags::RSVP));
+    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    c.run(SECOND);
+    c.lose = Box::new(|_, _, _| false);
+    // The answer to a probe; the serial number of the first message is 0 or 1.
+    for serial in 0..2 {
+        let number = serial << 16 | u64::from(with_level(0, SyncLevel::OnDeliver) as u16);
+        let answer = flush_payload::FlushPayload { number, step: flush_payload::Step::Missed };
+        c.send(1, answer.message(c.id(0)));
+    }
+    c.step();
+    assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
+    let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
+    c.step();
+    assert_eq!(c.outcome(0, op).map(|o| o.acknowledged.len()), Some(2));
+}

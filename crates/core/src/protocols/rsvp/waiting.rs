@@ -10,6 +10,7 @@ use crate::{
     Answer, AppEvent, Cx, Dir, Event, Flow, Message, OpId, Query, SendRefusal, SendToken,
     SyncLevel, Time, TimerKey, Trace, Uuid, View, Withdrawal, tag,
 };
+use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -242,6 +243,15 @@ impl Rsvp {
         if !tag::is_rgroups(by) {
             self.answerers.insert(by);
         }
+        if let Entry::Occupied(mut late) = self.late_acks.entry((by, wire_id)) {
+            *late.get_mut() -= 1;
+            if *late.get() == 0 {
+                late.remove();
+            }
+            self.counters.acks_received += 1;
+            self.counters.acks_ignored += 1;
+            return;
+        }
         let id = wire_id as u16 & ID_MASK;
         let received = level_of(wire_id) == Some(SyncLevel::OnReceive) && tag::is_rgroups(by);
         if let Some(sync) = self.syncs.get_mut(&id).filter(|s| received && s.wire_id != wire_id)
@@ -313,6 +323,9 @@ impl Rsvp {
         sync.awaited.retain(|m| !covered.contains(m));
         sync.acknowledged.extend(&covered);
         sync.by_stability.extend(&covered);
+        for member in covered {
+            *self.late_acks.entry((member, wire_id)).or_default() += 1;
+        }
         self.finish_if_complete(id, cx);
     }
 
@@ -407,7 +420,10 @@ impl Rsvp {
             cx.resolve_sync(token, outcome);
         }
         // A JGroups member that has never answered probably has no RSVP.
-        sync.awaited.retain(|m| tag::is_rgroups(*m) || self.answerers.contains(m));
+        let is_silent = |m: &mut Uuid| !tag::is_rgroups(*m) && !self.answerers.contains(m);
+        for member in sync.awaited.extract_if(.., is_silent) {
+            *self.late_acks.entry((member, sync.wire_id)).or_default() += 1;
+        }
         if sync.awaited.is_empty() || end == SyncEnd::Closed {
             self.remove(id, cx);
         } else {
@@ -458,6 +474,7 @@ impl Rsvp {
         let local = cx.local();
         let stays = |m: &Uuid| view.contains(*m) && !view.reunites(local, *m);
         self.unreported_failures.retain(|m| view.contains(*m));
+        self.late_acks.retain(|(m, _), _| stays(m));
         let ids: Vec<u16> = self.syncs.keys().copied().collect();
         for id in ids {
             let Some(sync) = self.syncs.get_mut(&id) else { continue };
