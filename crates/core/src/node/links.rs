@@ -270,6 +270,9 @@ impl Links {
     /// Hands over the frames that are complete.
     fn read(&mut self, now: Time, conn: ConnId, out: &mut Out, sink: Sink<'_>) {
         let Some(peer) = self.conns.get(&conn).copied() else { return };
+        if self.may_be_rejected(peer, conn) {
+            return;
+        }
         let Some(link) = self.link_mut(conn) else { return };
         let young = link.phase == Phase::Young;
         let mut frames = false;
@@ -298,6 +301,15 @@ impl Links {
             }
             self.lose(now, conn, why, out, sink);
         }
+    }
+
+    /// Whether `conn` is a rival that is rejected if the outgoing connection succeeds. The peer then
+    /// sends its frames again, so reading them now would duplicate unreliable messages.
+    fn may_be_rejected(&self, peer: SocketAddr, conn: ConnId) -> bool {
+        let state = self.peers.get(&peer).map(|p| &p.state);
+        !self.reads_the_doomed()
+            && matches!(state, Some(State::Linked { link, .. })
+                if link.conn != conn && link.phase == Phase::Connecting)
     }
 
     /// The peer is content with our connection.
@@ -465,9 +477,11 @@ impl Links {
 
     /// The rival takes the place of our connection.
     fn promote(&mut self, now: Time, peer: SocketAddr, rival: Link, out: &mut Out, sink: Sink<'_>) {
-        self.disarm(rival.conn);
+        let conn = rival.conn;
+        self.disarm(conn);
         self.adopt(now, peer, rival, out);
         sink(LinkEvent::Up { peer, accepted: true });
+        self.read(now, conn, out, sink);
     }
 
     /// Fires what is due.

@@ -61,9 +61,13 @@ impl Mesh {
         });
     }
 
-    /// Fires what is due, of which the stack learns nothing.
-    pub(super) fn advance(&mut self, now: Time, out: &mut Out) {
-        self.links.advance(now, out, &mut |_| {});
+    /// Fires due timers. A connection that one of them promotes passes its buffered frames to `sink`.
+    pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: &mut dyn FnMut(NetEvent)) {
+        self.links.advance(now, out, &mut |ev| {
+            if let Some(ev) = meaning(ev) {
+                sink(ev);
+            }
+        });
     }
 }
 

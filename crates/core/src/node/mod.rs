@@ -174,7 +174,7 @@ impl Node {
     pub fn advance(&mut self, now: Time, input_left: bool) {
         if !input_left {
             if let Edge::Mesh(mesh) = &mut self.edge {
-                mesh.advance(now, &mut self.out);
+                mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));
             }
             if let Some(m) = &mut self.monitor {
                 m.advance(now, &mut self.out);

@@ -290,10 +290,14 @@ impl Gms {
             self.requests.unsuspect(*m);
         }
         let acting = self.requests.first_staying(view, None);
+        // A joiner that waited during a merge may have joined another subgroup, whose members would
+        // deliver its messages again. One that still wants to join repeats its request.
+        if acting != Some(local) || view.is_merge() {
+            self.requests.forget_joiners();
+        }
         if acting == Some(local) {
             return;
         }
-        self.requests.forget_joiners();
         if let Some(coordinator) = acting.filter(|_| view.is_merge()) {
             let told: Vec<Uuid> = self.requests.leavers().collect();
             for leaver in told {
