@@ -267,9 +267,16 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
         let Some(life) = h.life_of(m) else { return false };
         let (Some(asked), Some(end)) = (h.departure_of(life), h.end_of(life)) else { return false };
         let last_view = h.views_of(life).pop();
+        let has_excluded = |l: &Life| {
+            let views = h.views_of(*l);
+            let mut earlier = views.iter().rev().filter(|(i, _)| *i < asked);
+            earlier.next().is_some_and(|(_, v)| !v.contains(m))
+                && earlier.any(|(_, v)| v.contains(m))
+        };
+        let hears = |s: &Uuid| survivors.contains(s) && !h.life_of(*s).iter().any(has_excluded);
         end < rest
             && matches!(h.facts[end].what, What::Left { confirmed: true })
-            && last_view.is_some_and(|(_, v)| v.members.iter().any(|m| survivors.contains(m)))
+            && last_view.is_some_and(|(_, v)| v.members.iter().any(hears))
             && faults.none_in(h.facts[asked].at, h.facts[end].at)
     };
     let is_lost = |v: &View| !may_succeed(h, &voters(v, |m| !resigned(m)), &survivors);

@@ -66,10 +66,44 @@ impl Cut {
     }
 }
 
-/// An additional header of a response (docs/wire-extensions.md).
+/// An additional header of a request or response (docs/wire-extensions.md).
 fn extension(digest: wire::Digest) -> Header {
     let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
     Header::StateTransfer(Box::new(header))
+}
+
+/// Fragmented multicasts that have arrived in part, by stream and first sequence number.
+#[derive(Debug, Default)]
+pub(super) struct PartialMessages(BTreeSet<(Uuid, i64)>);
+
+impl PartialMessages {
+    /// The most entries in a request, whose headers must fit into one packet.
+    const MAX_LISTED: usize = 16;
+
+    pub(super) fn now(cx: &Cx<'_>) -> Self {
+        match cx.ask_below(&Query::HalfReceived) {
+            Some(Answer::HalfReceived(half)) => Self(half),
+            _ => Self::default(),
+        }
+    }
+
+    /// Lists the messages in a state request (docs/wire-extensions.md).
+    pub(super) fn add_to(&self, request: &mut Message) {
+        let entry = |&(m, n): &(Uuid, i64)| (m.into(), SeqnoPair { delivered: n, received: n });
+        if !self.0.is_empty() {
+            let entries = self.0.iter().take(Self::MAX_LISTED).map(entry).collect();
+            request.headers.put(ProtId::NAKACK3, extension(wire::Digest { entries }));
+        }
+    }
+
+    /// The messages that a state request lists.
+    pub(super) fn read(request: &Message) -> Self {
+        let Some(Header::StateTransfer(h)) = request.headers.get(ProtId::NAKACK3) else {
+            return Self::default();
+        };
+        let entries = h.digest.iter().flat_map(|d| &d.entries);
+        Self(entries.filter_map(|(m, pair)| Some((m.uuid()?, pair.delivered))).collect())
+    }
 }
 
 /// What this member has delivered, at the end of a turn.
@@ -102,10 +136,7 @@ pub(super) enum Obstacle {
 
 impl History {
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        let half = match cx.ask_below(&Query::HalfReceived) {
-            Some(Answer::HalfReceived(half)) => half,
-            _ => BTreeSet::new(),
-        };
+        let PartialMessages(half) = PartialMessages::now(cx);
         let former = match cx.ask_below(&Query::FormerMembers) {
             Some(Answer::FormerMembers(former)) => former,
             _ => Vec::new(),
@@ -118,11 +149,13 @@ impl History {
         Self { delivered: own_digest(cx), former, half, ahead, held_for_view }
     }
 
-    /// What is in the way of a cut for `requester`, which had `wanted` when it asked.
+    /// What is in the way of a cut for `requester`, which had `wanted` and the first fragments of
+    /// `partial` when it asked.
     pub(super) fn obstacle(
         &self,
         requester: Uuid,
         wanted: &Digest,
+        partial: &PartialMessages,
         contained: &Contained,
         cx: &Cx<'_>,
     ) -> Option<Obstacle> {
@@ -135,7 +168,9 @@ impl History {
         }
         let passed =
             |(m, begins): &&(Uuid, i64)| wanted.get(*m).is_some_and(|w| *begins <= w.delivered);
-        if let Some((of, _)) = self.half.iter().find(passed) {
+        // Waiting for a message that the requester can reassemble itself could deadlock: the
+        // multicasts that it holds until it has the state keep the sender from sending the rest.
+        if let Some((of, _)) = self.half.difference(&partial.0).find(passed) {
             return Some(Obstacle::Torn(*of));
         }
         if self.ahead {

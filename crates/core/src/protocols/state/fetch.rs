@@ -11,7 +11,7 @@
 
 use super::applied::Applied;
 use super::contents::Contents;
-use super::cut::Cut;
+use super::cut::{Cut, PartialMessages};
 use super::dialect::{Dialect, Said};
 use super::held::{Held, Item};
 use super::incoming::Incoming;
@@ -221,6 +221,9 @@ impl StateTransfer {
         let mut m = dialect.message(provider, StreamingKind::Request, had, None, Body::Empty);
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
         super::outgoing::exempt(&mut m, provider);
+        if tag::is_rgroups(provider) {
+            PartialMessages::now(cx).add_to(&mut m);
+        }
         cx.send_down(m);
         self.look_again(cx);
     }

@@ -128,7 +128,7 @@ impl StateTransfer {
                 continue;
             }
             match said.kind {
-                StreamingKind::Request => self.requested(src, &said, cx),
+                StreamingKind::Request => self.requested(src, &said, &m, cx),
                 StreamingKind::Response => self.answered(src, &said, &m, cx),
                 StreamingKind::Part => match RoomPayload::read(&m) {
                     Some(room) => self.told_room(src, room, cx),

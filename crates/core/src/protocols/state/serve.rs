@@ -6,7 +6,7 @@
 //! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
 //! [`super::outgoing`] says.
 
-use super::cut::{Cut, History, Obstacle};
+use super::cut::{Cut, History, Obstacle, PartialMessages};
 use super::dialect::{Dialect, Said};
 use super::fetch::Fetch;
 use super::outgoing::{Outgoing, PART, exempt};
@@ -16,8 +16,8 @@ use crate::protocols::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception};
 use crate::{
-    Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Query, SendRefusal, SendToken, Time,
-    Trace, Uuid, View, size, tag,
+    Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Query, SendRefusal, SendToken,
+    Time, Trace, Uuid, View, size, tag,
 };
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -54,6 +54,7 @@ pub(super) enum Step {
     Waiting {
         /// What the asking member had.
         wanted: Digest,
+        partial: PartialMessages,
         until: Time,
     },
     /// The application was asked.
@@ -88,7 +89,7 @@ impl Serving {
 
 impl StateTransfer {
     /// STATE_REQ.
-    pub(super) fn requested(&mut self, src: Uuid, h: &Said, cx: &mut Cx<'_>) {
+    pub(super) fn requested(&mut self, src: Uuid, h: &Said, m: &Message, cx: &mut Cx<'_>) {
         if !cx.is_member(src) || src == cx.local() {
             return cx.drop_from_peer(DropReason::NotAMember, Some(src));
         }
@@ -106,7 +107,8 @@ impl StateTransfer {
         };
         let wanted = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
         let until = cx.now + flush;
-        self.serving.open.insert(src, Step::Waiting { wanted, until });
+        let partial = PartialMessages::read(m);
+        self.serving.open.insert(src, Step::Waiting { wanted, partial, until });
         if cx.armed(FLUSH).is_none_or(|at| at > until) {
             cx.arm(FLUSH, until);
         }
@@ -125,8 +127,8 @@ impl StateTransfer {
         let mut next: Option<Time> = None;
         let mut places = self.settings.max_pool.saturating_sub(self.serving.in_the_making());
         for (requester, step) in &mut self.serving.open {
-            let Step::Waiting { wanted, until } = step else { continue };
-            match history.obstacle(*requester, wanted, &self.contained, cx) {
+            let Step::Waiting { wanted, partial, until } = step else { continue };
+            match history.obstacle(*requester, wanted, partial, &self.contained, cx) {
                 Some(_) if cx.now < *until => {
                     next = Some(next.map_or(*until, |n| n.min(*until)));
                     continue;
