@@ -191,6 +191,7 @@ impl Primary {
     /// Makes known what this member says of its view now.
     fn publish(&mut self, cx: &mut Cx<'_>) {
         let claim = self.claim();
+        let was_primary = cx.group().is_primary(cx.now);
         cx.change(GroupChange::Primary(claim));
         let primacy = claim.at(cx.now);
         self.state(claim, cx);
@@ -198,11 +199,16 @@ impl Primary {
             Primacy::Yes => cx.arm(LAPSE, claim.until),
             Primacy::No | Primacy::Unknown => cx.disarm(LAPSE),
         }
-        let (Some(epoch), true) = (&self.view, self.published != Some(primacy)) else { return };
-        let view = epoch.id;
-        self.published = Some(primacy);
-        cx.tell(AppEvent::Primary { view, primacy });
-        cx.raise(Dir::Up, Event::Primary(primacy));
+        let Some(view) = self.view.as_ref().map(|epoch| epoch.id) else { return };
+        let changed = self.published.replace(primacy) != Some(primacy);
+        if changed {
+            cx.tell(AppEvent::Primary { view, primacy });
+        }
+        // After a pause, an expired lease can be renewed before its timer fires. Operations that
+        // arrived in between are waiting for this event.
+        if changed || (primacy == Primacy::Yes && !was_primary) {
+            cx.raise(Dir::Up, Event::Primary(primacy));
+        }
     }
 
     fn receive(&mut self, src: Uuid, payload: PrimaryPayload, cx: &mut Cx<'_>) {
