@@ -234,7 +234,17 @@ fn difference(
         };
         let fragmented = message.size as u64 > c.frag_size;
         let incomplete_state = transfers.limit(lacks.life, *m, usize::MAX);
-        Ok(if a.told || b.told {
+        // It was in transit when the member installed an unsynchronized merge with its sender.
+        let began_unsynchronized = || {
+            let is_sent = |f: &Fact| matches!(f.what, What::Sent(sent) if sent == *m);
+            let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
+            h.views_of(lacks.life).iter().any(|(i, v)| {
+                sent.is_some_and(|sent| (sent..lacks.span.start).contains(i))
+                    && v.reunites(h.id(lacks.life), h.id(message.sender))
+                    && event(h, lacks.life, v.id).is_some()
+            })
+        };
+        Ok(if a.told || b.told || (fragmented && began_unsynchronized()) {
             Some(Limit::UnsynchronizedView)
         } else if incomplete_state.is_some() {
             incomplete_state

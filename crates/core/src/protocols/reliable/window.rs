@@ -93,7 +93,7 @@ impl Window {
         now: Time,
         parking: &mut Parking,
     ) -> Taken {
-        let next = match self.admit(seqno) {
+        let next = match self.admit(seqno, m.length()) {
             Ok(ahead) => ahead == 1,
             Err(why) => return Taken::Refused(why),
         };
@@ -113,7 +113,7 @@ impl Window {
         now: Time,
         parking: &mut Parking,
     ) -> Taken {
-        if let Err(why) = self.admit(seqno) {
+        if let Err(why) = self.admit(seqno, m.length()) {
             return Taken::Refused(why);
         }
         self.arrived(seqno, now);
@@ -125,7 +125,7 @@ impl Window {
     }
 
     /// How far `seqno` is ahead of what is delivered, if it is new and there is room for it.
-    fn admit(&self, seqno: i64) -> Result<i64, DropReason> {
+    fn admit(&self, seqno: i64, length: usize) -> Result<i64, DropReason> {
         let ahead = seqno.wrapping_sub(self.delivered);
         if ahead <= 0 {
             let below = seqno.wrapping_sub(self.low) <= 0;
@@ -134,7 +134,8 @@ impl Window {
         if !matches!(self.slots.get(seqno), None | Some(Slot::Empty)) {
             return Err(DropReason::Duplicate);
         }
-        let full = ahead > 1 && self.held >= self.limits.held;
+        // An empty window accepts one message of any size.
+        let full = ahead > 1 && self.held > 0 && self.held + least_cost(length) > self.limits.held;
         if full || ahead > MAX_AHEAD { Err(DropReason::OverLimit) } else { Ok(ahead) }
     }
 

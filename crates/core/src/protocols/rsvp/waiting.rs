@@ -8,7 +8,7 @@ use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Cx, Dir, Event, Flow, Message, OpId, Query, SendRefusal, SendToken,
-    SyncLevel, Time, TimerKey, Trace, Uuid, View, Withdrawal, tag,
+    SyncLevel, Time, TimerKey, Trace, Uuid, View, ViewId, Withdrawal, tag,
 };
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
@@ -41,6 +41,8 @@ pub(super) struct Sync {
     /// This member is named in `to`: its own consumption is awaited, not only its copy.
     names_self: bool,
     pub(super) multicast: Option<SyncMulticast>,
+    /// The view whose members a multicast addresses. This layer may not have been notified of it yet.
+    view: Option<ViewId>,
     /// The wait has ended. The entry only reserves the id until the awaited members have answered.
     expired: bool,
 }
@@ -167,6 +169,7 @@ impl Rsvp {
                 repeat_at: cx.now + self.config.resend_interval,
                 names_self: subset.is_some() || dest == Some(local),
                 multicast,
+                view: multicast.and(cx.group().view.as_ref()).map(|view| view.id),
                 awaited: awaited.clone(),
                 have_it: Vec::new(),
                 acknowledged: Vec::new(),
@@ -477,7 +480,9 @@ impl Rsvp {
         self.late_acks.retain(|(m, _), _| stays(m));
         let ids: Vec<u16> = self.syncs.keys().copied().collect();
         for id in ids {
-            let Some(sync) = self.syncs.get_mut(&id) else { continue };
+            let Some(sync) = self.syncs.get_mut(&id).filter(|s| s.view != Some(view.id)) else {
+                continue;
+            };
             let left: Vec<Uuid> = sync.awaited.iter().copied().filter(|m| !stays(m)).collect();
             sync.awaited.retain(stays);
             sync.left.extend(left);
