@@ -88,8 +88,6 @@ limits! {
     HeldBackByState = "delivery-during-a-state-transfer",
     /// The response to a failed state request was taken as the response to the next one.
     LateStateResponse = "late-state-response",
-    /// The requester joined in the middle of a fragmented message, and holds the credit for the rest.
-    JoinDuringLargeMessage = "state-request-after-a-join-during-a-large-message",
     /// With `minority="leave"`, the member closed its channel outside the primary view.
     LeavingMinority = "leaving-a-minority",
     /// Half or more of the last primary view crashed.

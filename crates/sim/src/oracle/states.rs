@@ -6,7 +6,6 @@ use super::{Limit, Violation, tally};
 use crate::cluster::StateEnded;
 use crate::connections::Life;
 use crate::history::{Fact, History, MessageId, Phase, What};
-use rgroups_core::app::StateOutcome;
 use rgroups_core::{Duration, OpId, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +27,7 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
     let mut found: Vec<Violation> = h.all_lives().filter_map(|l| twice(h, l)).collect();
     for f in &fetches {
         found.extend(in_time(h, f, &faults));
-        found.extend(given_at_rest(h, f, ordered));
+        found.extend(given_at_rest(h, f));
         found.extend(another_cut(h, f, &fetches));
     }
     let last: BTreeMap<Life, &Fetch<'_>> =
@@ -157,7 +156,7 @@ fn in_time(h: &History, fetch: &Fetch<'_>, faults: &Faults) -> Option<Violation>
 }
 
 /// I1: where nothing is wrong, there is a state; a member that is alone is told that there is none.
-fn given_at_rest(h: &History, fetch: &Fetch<'_>, ordered: bool) -> Option<Violation> {
+fn given_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
     if fetch.began < h.phase(Phase::FinalRound)? {
         return None;
     }
@@ -168,31 +167,7 @@ fn given_at_rest(h: &History, fetch: &Fetch<'_>, ordered: bool) -> Option<Violat
     };
     let how = fetch.ended.map_or_else(|| "nothing".to_owned(), |(_, e)| format!("{e:?}"));
     let text = format!("nothing is wrong, and it ended with {how}");
-    let blocked = !right && ordered && joined_during_large_message(h, fetch);
-    tally::violates("I1", right, blocked.then_some(Limit::JoinDuringLargeMessage))
-        .then(|| fetch.violation(h, "I1", &text))
-}
-
-/// Whether a provider refused because of an incomplete multicast, and had not yet delivered one
-/// that was sent before the requester joined or merged.
-fn joined_during_large_message(h: &History, fetch: &Fetch<'_>) -> bool {
-    let Some((_, StateEnded::Failed(failure))) = fetch.ended else { return false };
-    let views = h.views_of(fetch.by);
-    let merged = views.iter().rfind(|(i, v)| *i < fetch.began && v.is_merge());
-    let Some((joined, _)) = merged.or(views.first()) else { return false };
-    let is_older = |m: MessageId| {
-        let mut earlier = h.facts_of(h.message(m).sender).take_while(|(i, _)| i < joined);
-        earlier.any(|(_, f)| matches!(f.what, What::Sent(sent) if sent == m))
-    };
-    let refusals = failure.tried.iter().filter(
-        |t| matches!(&t.outcome, StateOutcome::Refused(why) if why.contains("large message")),
-    );
-    refusals.filter_map(|t| h.life_of(t.provider)).any(|provider| {
-        h.facts_of(provider).any(|(i, f)| {
-            i > fetch.began
-                && matches!(f.what, What::Delivered { message, multicast: true, .. } if is_older(message))
-        })
-    })
+    tally::violates("I1", right, None).then(|| fetch.violation(h, "I1", &text))
 }
 
 /// What the application of a member knew at a moment: states that it was given, and what was delivered since.
@@ -283,6 +258,7 @@ fn disturbance(h: &History, l: Life, during: std::ops::Range<usize>) -> Option<L
         What::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
         What::Rejoining(_) => Some(Limit::SeparatedMembers),
         What::Trace(Trace::TailUnknown { .. }) => Some(Limit::UnknownTail),
+        What::Trace(Trace::OrderedTailDiscarded { .. }) => Some(Limit::NoTailRepair),
         _ => None,
     })
 }

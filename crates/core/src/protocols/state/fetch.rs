@@ -302,6 +302,11 @@ impl StateTransfer {
         });
         self.contained.set(contains.clone());
         self.contained.applied = Applied::of(applied);
+        // A provider from another subgroup may never have heard of this subgroup's sequencer, so it
+        // cannot list the gap. A later message of the same author must not hide that gap.
+        for (sequencer, n) in a.held.ordered_before(|view| view.reunites(cx.local(), src)) {
+            self.contained.skip(sequencer, n - 1, n);
+        }
         let fetched = FetchedState { provider: src, state, contains };
         cx.answer_fetch(a.call.op, Ok(Some(fetched)));
         self.release(a.held, cx);
@@ -321,6 +326,17 @@ impl StateTransfer {
         let until = cx.now + PAUSE;
         a.step = Step::Pausing { again: Some(src), until };
         cx.arm(FETCH, until.min(a.until));
+    }
+
+    /// The provider waits for the rest of a fragmented message, which may need the credit of the held
+    /// multicasts. Half of `max_held_bytes` is left for messages without flow control.
+    pub(super) fn cut_delayed(&mut self, src: Uuid, cx: &mut Cx<'_>) {
+        let Fetch::Asking(a) = &mut self.fetch else { return };
+        if matches!(a.step, Step::Asked { provider, .. } if provider == src) {
+            for credit in a.held.take_credit(self.settings.max_held_bytes / 2) {
+                cx.settle(credit);
+            }
+        }
     }
 
     /// STATE_EX.

@@ -4,7 +4,7 @@ use super::applied::Applied;
 use super::contents::{Contents, Inclusion};
 use crate::wire::Hints;
 use crate::wire::SeqnoPair;
-use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Uuid, View};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -49,6 +49,27 @@ impl Held {
         }
     }
 
+    /// Takes the credit of held messages as long as the bytes without flow control stay
+    /// within `limit`. The messages are still acknowledged only when they are consumed.
+    pub(super) fn take_credit(&mut self, limit: u64) -> Vec<Consumed> {
+        let mut credit = Vec::new();
+        for item in &mut self.items {
+            let Item::Messages(batch) = item else { continue };
+            let src = batch.src;
+            batch.retain(|m| {
+                let cost = (m.length() as u64).max(LEAST);
+                if m.receipt.pool != Pool::Exempt && self.exempt + cost <= limit {
+                    self.exempt += cost;
+                    let Receipt { rsvp, place, .. } = m.receipt;
+                    credit.push(Consumed::one(src, Receipt { rsvp: None, place: 0, ..m.receipt }));
+                    m.receipt = Receipt { rsvp, place, ..Receipt::default() };
+                }
+                true
+            });
+        }
+        credit
+    }
+
     /// Whether a view that contains `member` is held.
     pub(super) fn has_view_with(&self, member: Uuid) -> bool {
         self.items.iter().any(|item| matches!(item, Item::View(v) if v.contains(member)))
@@ -69,6 +90,17 @@ impl Held {
             }
         }
         highest
+    }
+
+    /// The stream positions of the ordered messages that arrived before the last view that `is_merge`
+    /// accepts.
+    pub(super) fn ordered_before(&self, is_merge: impl Fn(&View) -> bool) -> Vec<(Uuid, i64)> {
+        let merge = self.items.iter().rposition(|i| matches!(i, Item::View(v) if is_merge(v)));
+        let batches = self.items.iter().take(merge.unwrap_or(0)).filter_map(|item| match item {
+            Item::Messages(batch) => Some(batch.messages()),
+            Item::View(_) | Item::OrderedAgain(..) => None,
+        });
+        batches.flatten().filter_map(|m| m.ordered.as_ref().map(|o| (o.by, o.number))).collect()
     }
 
     /// Everything, in order.

@@ -122,6 +122,10 @@ impl StateTransfer {
                 continue;
             }
             cx.settle(Consumed::one(src, m.receipt));
+            if said.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
+                self.cut_delayed(src, cx);
+                continue;
+            }
             let end = matches!(said.kind, StreamingKind::Eof | StreamingKind::Failure);
             if end && self.unfinished.remove(&src) {
                 cx.drop_from_peer(DropReason::Stale, Some(src));

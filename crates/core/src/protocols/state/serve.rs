@@ -14,7 +14,7 @@ use super::{FLUSH, StateTransfer};
 use crate::app::{AnswerState, StateAnswer};
 use crate::protocols::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception};
+use crate::wire::{Body, Exception, Flags};
 use crate::{
     Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Query, SendRefusal, SendToken,
     Time, Trace, Uuid, View, size, tag,
@@ -37,6 +37,18 @@ const UNSTABLE_AFTER: Duration = Duration::from_secs(1);
 /// queued ahead of it may not be consumed until the requester has the state (decision 064).
 const MAX_EXEMPT: usize = 2_000_000;
 
+/// While a cut waits for a fragmented message, the requester is told after this delay, and then at
+/// this interval.
+const FIRST_NOTICE: Duration = Duration::from_millis(100);
+const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Asks the requester to return the credit of the multicasts that it holds (docs/wire-extensions.md).
+fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
+    let mut m = dialect.message(to, StreamingKind::Failure, None, None, Body::Empty);
+    m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
+    m
+}
+
 /// Who is being served.
 #[derive(Debug, Default)]
 pub(super) struct Serving {
@@ -56,6 +68,8 @@ pub(super) enum Step {
         wanted: Digest,
         partial: PartialMessages,
         until: Time,
+        /// The earliest time to ask the requester for credit again.
+        notify_at: Time,
     },
     /// The application was asked.
     Asked { request: u64, cut: Cut },
@@ -108,7 +122,10 @@ impl StateTransfer {
         let wanted = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
         let until = cx.now + flush;
         let partial = PartialMessages::read(m);
-        self.serving.open.insert(src, Step::Waiting { wanted, partial, until });
+        self.serving.open.insert(
+            src,
+            Step::Waiting { wanted, partial, until, notify_at: cx.now + FIRST_NOTICE },
+        );
         if cx.armed(FLUSH).is_none_or(|at| at > until) {
             cx.arm(FLUSH, until);
         }
@@ -127,10 +144,18 @@ impl StateTransfer {
         let mut next: Option<Time> = None;
         let mut places = self.settings.max_pool.saturating_sub(self.serving.in_the_making());
         for (requester, step) in &mut self.serving.open {
-            let Step::Waiting { wanted, partial, until } = step else { continue };
+            let Step::Waiting { wanted, partial, until, notify_at } = step else { continue };
             match history.obstacle(*requester, wanted, partial, &self.contained, cx) {
-                Some(_) if cx.now < *until => {
-                    next = Some(next.map_or(*until, |n| n.min(*until)));
+                Some(obstacle) if cx.now < *until => {
+                    let mut wake = *until;
+                    if matches!(obstacle, Obstacle::Torn(_)) {
+                        if cx.now >= *notify_at {
+                            *notify_at = cx.now + NOTICE_INTERVAL;
+                            cx.send_down(delay_notice(self.settings.dialect, *requester));
+                        }
+                        wake = wake.min(*notify_at);
+                    }
+                    next = Some(next.map_or(wake, |n| n.min(wake)));
                     continue;
                 }
                 Some(Obstacle::Torn(of)) => {
