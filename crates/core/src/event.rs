@@ -367,7 +367,8 @@ pub enum Query {
     Sequencer,
     /// Does this member join with the view that waits? (membership; `Answer::Held`)
     Joins(Uuid),
-    /// Was this multicast sent before the announcement of a view that has removed a member here?
+    /// Was this multicast sent before the announcement of a view that has removed a member here,
+    /// or in a skipped view that contained the member?
     /// (membership; `Answer::Held`)
     PrecedesRemoval {
         /// The removed member.

@@ -43,7 +43,8 @@ pub enum Event {
     /// the ordered messages of any other removed member are not compared. A survivor that lags behind
     /// the sequencer discards them and gets this event at that moment, after the view. The event also
     /// names a sequencer that a merge replaces, although it stays a member: its subgroup may differ
-    /// in the last messages that it ordered.
+    /// in the last messages that it ordered. It can also name a member that was only in views that
+    /// this member skipped; its ordered messages are not delivered here.
     TailUnknown {
         /// The former members whose messages are meant.
         of: Vec<Address>,

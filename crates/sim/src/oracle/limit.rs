@@ -54,6 +54,8 @@ limits! {
     TailWithoutCommonStart = "tail-without-a-common-start",
     /// A multicast was ordered before a merge on one side, and again after it.
     OrderedOnBothSides = "ordered-on-both-sides-of-a-merge",
+    /// The member skipped the view in which a multicast was ordered.
+    OrderedInSkippedView = "ordered-in-a-skipped-view",
     /// The view has a Java member.
     JavaMembers = "java-members",
     /// A member raised `NotUniform`.

@@ -258,7 +258,7 @@ fn disturbance(h: &History, l: Life, during: std::ops::Range<usize>) -> Option<L
         What::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
         What::Rejoining(_) => Some(Limit::SeparatedMembers),
         What::Trace(Trace::TailUnknown { .. }) => Some(Limit::UnknownTail),
-        What::Trace(Trace::OrderedTailDiscarded { .. }) => Some(Limit::NoTailRepair),
+        What::Trace(Trace::OrderedTailDiscarded { .. }) => Some(super::tails::discard_limit(h, l)),
         _ => None,
     })
 }

@@ -199,7 +199,7 @@ impl<'a> Run<'a> {
             What::Calls(_) | What::Map(_) | What::Flushes(..) | What::Uses(_) => true,
             _ => false,
         });
-        tally::violates("C11a/event", holds, may_be_hidden.then_some(Limit::NoTailRepair)).then(
+        tally::violates("C11a/event", holds, may_be_hidden.then(|| discard_limit(h, life))).then(
             || {
                 let (who, sender) = (h.name(life), h.name(sender));
                 let text =
@@ -418,6 +418,11 @@ impl<'a> Run<'a> {
             positions.collect::<BTreeSet<_>>().len() > 1
         })
     }
+}
+
+/// The limit under which `life` discards the ordered messages of a removed member.
+pub(super) fn discard_limit(h: &History, life: Life) -> Limit {
+    if tag::repairs_tails(h.id(life)) { Limit::OrderedInSkippedView } else { Limit::NoTailRepair }
 }
 
 /// The removed member whose ordered message was discarded, if `what` reports that.

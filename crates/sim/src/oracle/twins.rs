@@ -22,15 +22,17 @@ pub fn same_run(seed: u64, first: u64, second: u64) -> Option<Violation> {
 /// when, and for what there was room, is a matter of time.
 #[must_use]
 pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
-    let common: BTreeSet<MessageId> =
-        comparable(one).intersection(&comparable(other)).copied().collect();
+    let in_other = counterparts(one, other);
+    let in_one: BTreeMap<MessageId, MessageId> = in_other.iter().map(|(a, b)| (*b, *a)).collect();
+    let comparable = [one, other].map(comparable);
     // The cut of a state falls elsewhere in each run, so it covers different messages.
     let transfers = [one, other].map(Transfers::of);
     let wanted = |to: Life, m: MessageId| {
-        let replaced = |t: &Transfers| t.replaces(to, m);
-        common.contains(&m) && !transfers.iter().any(replaced)
+        let counts =
+            |run: usize, m| comparable[run].contains(&m) && !transfers[run].replaces(to, m);
+        (counts(0, m) && counts(1, *in_other.get(&m)?)).then_some(m)
     };
-    let (a, b) = (sequences(one, wanted), sequences(other, wanted));
+    let (a, b) = (sequences(one, wanted), sequences(other, |to, m| wanted(to, *in_one.get(&m)?)));
     let pairs: BTreeSet<Pair> = a.keys().chain(b.keys()).copied().collect();
     tally::checked("C17", pairs.len());
     let nothing = Vec::new();
@@ -54,17 +56,29 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
 /// Receiver, sender, and whether to all.
 type Pair = (Life, Life, bool);
 
+/// The id in `other` of each message of `one`. A process that has left skips its remaining sends,
+/// which shifts all later ids, so messages are matched from the end of each sender's list.
+fn counterparts(one: &History, other: &History) -> BTreeMap<MessageId, MessageId> {
+    let latest_first = |h: &History, life: Life| -> Vec<MessageId> {
+        let ids = (0..h.messages.len()).rev().map(|i| MessageId(i as _));
+        ids.filter(|m| h.message(*m).sender == life).collect()
+    };
+    let pairs = |life| latest_first(one, life).into_iter().zip(latest_first(other, life));
+    one.all_lives().flat_map(pairs).collect()
+}
+
+/// The deliveries of each pair. `wanted` selects them and translates their ids.
 fn sequences(
     h: &History,
-    wanted: impl Fn(Life, MessageId) -> bool,
+    wanted: impl Fn(Life, MessageId) -> Option<MessageId>,
 ) -> BTreeMap<Pair, Vec<MessageId>> {
     let mut found: BTreeMap<Pair, Vec<MessageId>> = BTreeMap::new();
     for f in &h.facts {
         if let (Some(to), What::Delivered { message, multicast, .. }) = (f.life, &f.what)
-            && wanted(to, *message)
+            && let Some(id) = wanted(to, *message)
         {
             let pair = (to, h.message(*message).sender, *multicast);
-            found.entry(pair).or_default().push(*message);
+            found.entry(pair).or_default().push(id);
         }
     }
     found
@@ -111,6 +125,17 @@ mod tests {
     #[test]
     fn runs_with_the_same_deliveries_break_nothing() {
         assert!(names_of(&run([0, 1]), &run([0, 1])).is_empty());
+    }
+
+    #[test]
+    fn a_send_that_one_run_skipped_does_not_shift_the_comparison() {
+        let mut longer = together();
+        send(&mut longer, C, None);
+        for m in [send(&mut longer, A, None), send(&mut longer, A, None)] {
+            deliver(&mut longer, B, m);
+        }
+        assert!(names_of(&run([0, 1]), &longer).is_empty());
+        assert_eq!(names_of(&run([1, 0]), &longer), ["C17"]);
     }
 
     #[test]

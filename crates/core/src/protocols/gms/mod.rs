@@ -537,9 +537,12 @@ impl Protocol for Gms {
                 let comes = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
                 Some(Answer::Held(comes && !self.is_member(*m)))
             }
-            Query::PrecedesRemoval { of, src, seqno } => Some(Answer::Held(
-                self.excluded.contains(of) && self.stream.is_overtaken(*src, *seqno),
-            )),
+            Query::PrecedesRemoval { of, src, seqno } => {
+                Some(Answer::Held(match self.excluded.contains(of) {
+                    true => self.stream.is_overtaken(*src, *seqno),
+                    false => self.skips_view_of(*of),
+                }))
+            }
             Query::HeldForView(from) => {
                 Some(Answer::Held(self.held.holds(*from) || self.sets_behind_view(*from)))
             }

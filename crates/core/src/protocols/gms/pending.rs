@@ -58,6 +58,12 @@ impl Gms {
         self.pending.as_ref().map(|p| &p.view).or(self.view.as_ref())
     }
 
+    /// Whether `m`, which is not a member, may have joined and left in views that the pending one skips.
+    pub(super) fn skips_view_of(&self, m: Uuid) -> bool {
+        let (Some(installed), Some(next)) = (&self.view, self.latest()) else { return false };
+        next.id.id.saturating_sub(installed.id.id) > 1 && !next.is_merge() && !next.contains(m)
+    }
+
     /// Where the window of `m` will begin, which came with the view that waits, or with one that it
     /// replaced: there is none yet. A joiner begins at the start.
     pub(super) fn beginning_of(&self, m: Uuid) -> Option<SeqnoPair> {
