@@ -132,7 +132,7 @@ impl Gms {
         let removes = self.latest().is_some_and(|v| v.members.iter().any(|m| !view.contains(*m)));
         // A synchronous view waits for the coordinator's multicasts, so it cannot overtake them.
         if removes && !is_synchronous(&view) && view.coordinator() != cx.local() {
-            self.stream.on_removal(view.id);
+            self.stream.on_removal(view.id, self.pending.is_some());
         }
         let replaced = self.pending.take();
         let mut announcers = BTreeSet::new();

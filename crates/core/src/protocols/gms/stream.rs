@@ -9,8 +9,9 @@ use crate::{Uuid, ViewId};
 /// Tracks whether a view has overtaken the coordinator's multicasts.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// The last view whose announcement was delivered as a reliable multicast.
-    announced: Option<ViewId>,
+    /// The last view whose announcement was delivered as a reliable multicast, with the sender and
+    /// sequence number of that multicast.
+    announced: Option<(ViewId, Uuid, i64)>,
     lag: Lag,
 }
 
@@ -28,16 +29,19 @@ enum Lag {
 impl Stream {
     /// Records that multicast `seqno` of `src` announces `view`.
     pub(super) fn on_announcement(&mut self, view: ViewId, src: Uuid, seqno: i64) {
-        self.announced = Some(view);
+        self.announced = Some((view, src, seqno));
         if matches!(self.lag, Lag::Behind(number) if view.id >= number) {
             self.lag = Lag::CaughtUp { src, seqno };
         }
     }
 
-    /// Records that this member has accepted `view`, which removes members.
-    pub(super) fn on_removal(&mut self, view: ViewId) {
-        if self.announced != Some(view) {
-            self.lag = Lag::Behind(view.id);
+    /// Records that this member has accepted `view`, which removes members. If it `replaces` a pending
+    /// view, it also overtakes the multicasts that were set aside for that one.
+    pub(super) fn on_removal(&mut self, view: ViewId, replaces: bool) {
+        match self.announced.filter(|(id, ..)| *id == view) {
+            None => self.lag = Lag::Behind(view.id),
+            Some((_, src, seqno)) if replaces => self.lag = Lag::CaughtUp { src, seqno },
+            Some(_) => {}
         }
     }
 
@@ -61,10 +65,10 @@ mod tests {
         let view = |number| ViewId { id: number, creator: id(1) };
         let mut stream = Stream::default();
         stream.on_announcement(view(2), id(1), 5);
-        stream.on_removal(view(2));
+        stream.on_removal(view(2), false);
         assert!(!stream.is_overtaken(id(1), 6));
 
-        stream.on_removal(view(4));
+        stream.on_removal(view(4), false);
         stream.on_announcement(view(3), id(1), 7);
         assert!(stream.is_overtaken(id(1), 8));
         stream.on_announcement(view(4), id(1), 9);
