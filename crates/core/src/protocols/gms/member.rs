@@ -111,6 +111,10 @@ impl Gms {
                 (view, None)
             }
             Announced::Delta(change) => match change.apply(&current) {
+                // The coordinator took a former member for a new one. It must return by a merge.
+                Ok(view) if view.members.iter().any(|m| self.excluded_by_merge.contains(m)) => {
+                    return cx.drop_from_peer(DropReason::Stale, Some(src));
+                }
                 Ok(view) => (view, None),
                 Err(Misfit::WrongBase) => return self.ask_for_view(src, cx),
                 Err(Misfit::Nonsense) => {
@@ -221,7 +225,7 @@ impl Gms {
             Windows::Set(_) | Windows::Merge(_) => self.welcomes.clear(),
         }
         self.repaired = false;
-        self.note_excluded(previous.as_deref(), &view);
+        self.note_excluded(previous.as_deref(), &view, cx.local());
         cx.change(GroupChange::View(Some(Arc::clone(&view))));
         match windows {
             Windows::Follow => {}
@@ -257,15 +261,19 @@ impl Gms {
         self.thaw(cx);
     }
 
-    fn note_excluded(&mut self, previous: Option<&View>, view: &View) {
+    fn note_excluded(&mut self, previous: Option<&View>, view: &View, local: Uuid) {
         if let Some(previous) = previous {
             self.excluded.extend(previous.without(view));
+            if view.is_merge() && view.reunites(local, view.coordinator()) {
+                self.excluded_by_merge.extend(previous.without(view));
+            }
         }
         self.excluded.retain(|m| !view.contains(*m));
         self.late_joins.retain(|m, _| !view.contains(*m));
         while self.excluded.len() > MAX_EXCLUDED {
             self.excluded.pop_first();
         }
+        self.excluded_by_merge.retain(|m| self.excluded.contains(m));
     }
 
     fn role_after(&mut self, view: &View, cx: &mut Cx<'_>) {

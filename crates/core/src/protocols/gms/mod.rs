@@ -176,6 +176,8 @@ pub struct Gms {
     held: Held,
     /// Members that a view excluded and no later one contains.
     excluded: BTreeSet<Uuid>,
+    /// Those of them that a merged view excluded whose coordinator, from another subgroup, never knew them.
+    excluded_by_merge: BTreeSet<Uuid>,
     /// When each of them first asked to join again.
     late_joins: BTreeMap<Uuid, Time>,
     /// The highest view number heard of.
@@ -235,6 +237,7 @@ impl Gms {
             contributions: 0,
             held: Held::new(limits),
             excluded: BTreeSet::new(),
+            excluded_by_merge: BTreeSet::new(),
             late_joins: BTreeMap::new(),
             welcomes: BTreeMap::new(),
             start: None,
