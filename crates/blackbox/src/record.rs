@@ -59,7 +59,7 @@ pub(crate) struct View {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Notice {
-    TailUnknown(Vec<MemberId>),
+    FlushIncomplete(Vec<MemberId>),
     NotSynchronous,
     Rejoining,
 }

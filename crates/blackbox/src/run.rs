@@ -1,11 +1,15 @@
 //! One run: forms a group, injects faults under load, lets the group recover and checks it.
 
-use crate::check::{self, Report, Rule};
+use crate::check::{
+    Report, Rule, {self},
+};
 use crate::cluster::Cluster;
 use crate::history::MemberLog;
 use crate::member::Command;
 use crate::network::{HOSTS, Network, NetworkKind};
-use crate::record::{self, CallResult};
+use crate::record::{
+    CallResult, {self},
+};
 use crate::scenario::Scenario;
 use anyhow::{Result, ensure};
 use fastrand::Rng;

@@ -64,7 +64,9 @@ async fn show(ch: &Channel, ev: &Event, json: bool) {
                 output::line(&format!("[{from}] {}", output::contents(m)));
             }
         }
-        Event::Primary { view, primacy } => output::primacy(*view, *primacy, json),
+        Event::Primary { view, primary_status } => {
+            output::primary_status(*view, *primary_status, json)
+        }
         _ => {}
     }
 }

@@ -1,6 +1,6 @@
 //! What went wrong, for the terminal and for `--json`.
 
-use rgroups::{ConfigError, ConfigReport, Diagnose, Finding, Severity};
+use rgroups::{ConfigError, ConfigReport, Diagnose, Diagnostic, Severity};
 use serde_json::{Value, json};
 use std::io::Write;
 
@@ -16,7 +16,7 @@ pub(crate) struct Failure {
 }
 
 /// A finding as JSON.
-pub(crate) fn finding(f: &Finding) -> Value {
+pub(crate) fn finding(f: &Diagnostic) -> Value {
     let place = f.place();
     json!({
         "severity": f.severity().name(), "code": f.code(), "jgrp": f.jgrp(), "message": f.message(),

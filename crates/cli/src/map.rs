@@ -3,8 +3,7 @@
 use crate::args::{MapArgs, MapVerb};
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
-use crate::values;
-use crate::{join, output};
+use crate::{join, output, values};
 use rgroups::map::{Changes, LostEntry, Map, MapError, MapEvent, ValueMap};
 use rgroups::{Channel, Diagnose, ObjectValue};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Printing: text for people, one JSON object a line for programs. Text that came from the network
 //! is escaped wherever it is shown.
 
-use rgroups::{Address, Channel, Message, Primacy, View, ViewId};
+use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -94,17 +94,17 @@ pub(crate) async fn named(ch: &Channel, v: &View) {
 }
 
 /// What is said of the view: `** primary: yes (view 3)`.
-pub(crate) fn primacy(view: ViewId, primacy: Primacy, json: bool) {
+pub(crate) fn primary_status(view: ViewId, primary_status: PrimaryStatus, json: bool) {
     if json {
-        object("primary", primacy_json(view, primacy));
+        object("primary", primacy_json(view, primary_status));
     } else {
-        line(&format!("** primary: {primacy} (view {})", view.id));
+        line(&format!("** primary: {primary_status} (view {})", view.id));
     }
 }
 
 /// Returns the primacy of a view as JSON fields.
-pub(crate) fn primacy_json(view: ViewId, primacy: Primacy) -> Value {
-    json!({"view": view.id, "primary": primacy.to_string()})
+pub(crate) fn primacy_json(view: ViewId, primary_status: PrimaryStatus) -> Value {
+    json!({"view": view.id, "primary": primary_status.to_string()})
 }
 
 /// `[A|2] (3) [A, B, C]`, with `MergeView::` in front of merge views.

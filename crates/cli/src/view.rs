@@ -4,7 +4,7 @@ use crate::args::ViewArgs;
 use crate::failure::Failure;
 use crate::signals::{Signals, leave};
 use crate::{join, output};
-use rgroups::{Event, Primacy};
+use rgroups::{Event, PrimaryStatus};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,13 +27,13 @@ pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
                     } else {
                         output::line(&output::view(&ch, &v));
                     }
-                    if !a.follow && ch.primacy().is_none() {
+                    if !a.follow && ch.primary_status().is_none() {
                         break 0;
                     }
                     decided_by = Instant::now() + DECIDED_WITHIN;
                 }
-                Some(Event::Primary { view, primacy }) if a.follow || primacy != Primacy::Unknown => {
-                    output::primacy(view, primacy, json);
+                Some(Event::Primary { view, primary_status }) if a.follow || primary_status != PrimaryStatus::Unknown => {
+                    output::primary_status(view, primary_status, json);
                     if !a.follow {
                         break 0;
                     }
@@ -41,8 +41,8 @@ pub(crate) async fn run(a: &ViewArgs, json: bool) -> Result<u8, Failure> {
                 Some(_) => {}
                 None => return Err(Failure::run("the channel closed")),
             },
-            () = tokio::time::sleep_until(decided_by), if !a.follow && ch.primacy().is_some() => {
-                output::primacy(ch.view().id(), Primacy::Unknown, json);
+            () = tokio::time::sleep_until(decided_by), if !a.follow && ch.primary_status().is_some() => {
+                output::primary_status(ch.view().id(), PrimaryStatus::Unknown, json);
                 break 0;
             }
             code = signals.next() => break code,

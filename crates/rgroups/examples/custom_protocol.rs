@@ -6,7 +6,7 @@
 //! ```
 
 use rgroups::core::plan::{ProtocolConfig, StackPlan};
-use rgroups::core::protocol::{Interests, Protocol, Spec, Traffic};
+use rgroups::core::stack::protocol::{Interests, Protocol, Spec, Traffic};
 use rgroups::core::{Batch, Cx, Flow, Message as CoreMessage};
 use rgroups::{Channel, Config, Event, Message, block_on};
 use std::sync::Arc;

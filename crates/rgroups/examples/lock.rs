@@ -3,7 +3,8 @@
 //! `cargo run -p rgroups --example lock`
 
 use rgroups::{Channel, Config, block_on};
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

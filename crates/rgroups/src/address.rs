@@ -27,7 +27,7 @@ impl Address {
     /// Whether this member runs this toolkit (as opposed to Java's): the identity tells.
     #[must_use]
     pub fn is_rgroups(self) -> bool {
-        rgroups_core::tag::is_rgroups(self.0)
+        rgroups_core::types::capabilities::is_rgroups(self.0)
     }
 }
 

@@ -4,7 +4,9 @@ use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::thread::{
+    Thread, {self},
+};
 
 struct Unpark(Thread);
 

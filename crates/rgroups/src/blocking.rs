@@ -2,7 +2,7 @@
 
 use crate::error::{CloseError, ConnectError, SendError};
 use crate::state::{State, StateError, StateReader};
-use crate::{Address, ChannelBuilder, Event, Message, Sync, SyncOutcome, block_on};
+use crate::{AckOptions, Address, ChannelBuilder, Event, Message, SyncOutcome, block_on};
 use std::time::Duration;
 
 /// Joins, as [`ChannelBuilder::connect`].
@@ -55,7 +55,11 @@ impl Channel {
     }
 
     /// As [`crate::Channel::send_and_wait`].
-    pub fn send_and_wait(&self, message: Message, sync: Sync) -> Result<SyncOutcome, SendError> {
+    pub fn send_and_wait(
+        &self,
+        message: Message,
+        sync: AckOptions,
+    ) -> Result<SyncOutcome, SendError> {
         block_on(self.0.send_and_wait(message, sync))
     }
 

@@ -1,10 +1,10 @@
 //! Counters that all members of a group share.
 
+use crate::command_queue::Request;
 use crate::error::Diagnose;
-use crate::inbox::Request;
 use crate::{Address, Channel, SendError};
-use rgroups_core::protocols::counter::{CounterAction, CounterCall, CounterFailure};
-use rgroups_core::{SendResult, Uuid};
+use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
+use rgroups_core::{OpResult, Uuid};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -180,9 +180,9 @@ impl Counter {
             let call = CounterCall { op, name, initial, action, timeout };
             Request::Count { call, by, reply }
         };
-        let op = shared.inbox.ask(make).ok_or(CounterError::Closed)?;
+        let op = shared.commands.ask(make).ok_or(CounterError::Closed)?;
         match self.channel.waiting(op).answer(answer).await {
-            Ok(SendResult::Counted(result)) => result.map_err(failure),
+            Ok(OpResult::Counted(result)) => result.map_err(failure),
             // Nothing else ends such a call.
             Ok(_) | Err(_) => Err(CounterError::Closed),
         }

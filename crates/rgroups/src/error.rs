@@ -1,7 +1,7 @@
 //! Errors: one type an operation, each with a stable code and, where there is something to try, a
 //! hint.
 
-use crate::config::{ConfigReport, Finding};
+use crate::config::{ConfigReport, Diagnostic};
 use crate::net::bind::{NetInterface, interfaces};
 use crate::{Address, Message};
 use std::io;
@@ -72,7 +72,9 @@ impl Diagnose for ConfigError {
             ConfigError::UnknownAttribute { .. } => "RG0101",
             ConfigError::BadValue { .. } => "RG0102",
             ConfigError::Stack(_) => "RG0104",
-            ConfigError::File(report) => report.findings().first().map_or("RG0106", Finding::code),
+            ConfigError::File(report) => {
+                report.findings().first().map_or("RG0106", Diagnostic::code)
+            }
         }
     }
 

@@ -1,15 +1,15 @@
 //! What happened, as the application reads it.
 
 use crate::channel::Owner;
-use crate::inbox::Request;
-use crate::outbox::{Item, Refill, give_back, weight};
+use crate::command_queue::Request;
+use crate::event_queue::{Item, Refill, give_back, weight};
 use crate::state::{Cut, StateResponder};
-use crate::{Address, Message, Primacy, View, ViewId};
+use crate::{Address, Message, PrimaryStatus, View, ViewId};
 use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core as core;
 use rgroups_core::protocols::state::Inclusion;
-use rgroups_core::{Command, Consumed, Disposition, Row, Uuid};
+use rgroups_core::{Command, Consumed, Disposition, MessageRun, Uuid};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub enum Event {
     /// names a sequencer that a merge replaces, although it stays a member: its subgroup may differ
     /// in the last messages that it ordered. It can also name a member that was only in views that
     /// this member skipped; its ordered messages are not delivered here.
-    TailUnknown {
+    FlushIncomplete {
         /// The former members whose messages are meant.
         of: Vec<Address>,
     },
@@ -90,12 +90,12 @@ pub enum Event {
         reason: String,
     },
     /// Whether the installed view is the primary one is known now, or not known any more. Only where
-    /// the stack has PRIMARY. A view begins as [`Primacy::Unknown`].
+    /// the stack has PRIMARY. A view begins as [`PrimaryStatus::Unknown`].
     Primary {
         /// The view.
         view: ViewId,
         /// What is said of it.
-        primacy: Primacy,
+        primary_status: PrimaryStatus,
     },
     /// A state transfer completed, but its future or [`StateReader`](crate::StateReader) was dropped
     /// before it returned. The multicasts that the state contains are not delivered, and some may
@@ -160,7 +160,7 @@ struct Reading {
     from: Uuid,
     /// Whose multicasts the numbers count.
     numbered_by: Uuid,
-    account: core::row::Account,
+    account: core::types::message_run::Account,
     /// That of the last message that was returned.
     number: i64,
     /// What the messages that were returned owe, and is not held yet.
@@ -169,10 +169,10 @@ struct Reading {
 }
 
 impl Reading {
-    fn of(row: Row) -> Self {
+    fn of(row: MessageRun) -> Self {
         let number = row.numbers.map_or(0, |(_, first)| first.wrapping_sub(1));
         let numbered_by = row.numbered_by();
-        let Row { src: from, account, payloads, .. } = row;
+        let MessageRun { src: from, account, payloads, .. } = row;
         Self { from, numbered_by, account, number, taken: None, payloads: payloads.into_iter() }
     }
 
@@ -232,7 +232,7 @@ impl Events {
         let before = buf.len();
         buf.push(first);
         loop {
-            self.take_of_row(buf, max - (buf.len() - before));
+            self.take_of_run(buf, max - (buf.len() - before));
             let n = buf.len() - before;
             match (n < max).then(|| self.take_ready()).flatten() {
                 Some(ev) => buf.push(ev),
@@ -242,14 +242,14 @@ impl Events {
     }
 
     /// Takes up to `max` messages of the row that is being read, with one receipt for all.
-    fn take_of_row(&mut self, buf: &mut Vec<Event>, max: usize) {
+    fn take_of_run(&mut self, buf: &mut Vec<Event>, max: usize) {
         let Some(row) = self.row.as_mut().filter(|_| self.cut.is_none()) else { return };
         let Some(taken) = &mut row.taken else { return };
         let n = row.payloads.len().min(max);
         for payload in &row.payloads.as_slice()[..n] {
             taken.bytes += u64::from(row.account.receipt(payload).bytes);
             taken.messages += 1;
-            self.held_weight += crate::inbox::cost_of(payload.len());
+            self.held_weight += crate::command_queue::cost_of(payload.len());
         }
         row.number = row.number.wrapping_add(n as i64);
         let from = Address(row.from);
@@ -276,7 +276,7 @@ impl Events {
     /// covers it, and the next flush of each member, list this member in
     /// [`SyncOutcome::failed`](crate::SyncOutcome::failed). Its credit is returned as usual.
     pub fn fail(&mut self) {
-        self.hold_row();
+        self.hold_run();
         let last = self.last;
         if let Some(held) = self.held.iter_mut().rev().find(|c| Some((c.from, c.place)) == last) {
             held.disposition = Disposition::Failed;
@@ -346,19 +346,19 @@ impl Events {
     }
 
     /// What was returned of a row is held as one.
-    fn hold_row(&mut self) {
+    fn hold_run(&mut self) {
         let taken = self.row.as_mut().and_then(|row| row.taken.take());
         self.held.extend(taken);
     }
 
-    fn end_row(&mut self) {
-        self.hold_row();
+    fn end_run(&mut self) {
+        self.hold_run();
         self.row = None;
     }
 
     /// What was returned before is consumed now.
     fn settle(&mut self) {
-        self.hold_row();
+        self.hold_run();
         let mut awaited = false;
         self.has_read |= self.last.take().is_some();
         for c in self.held.drain(..) {
@@ -375,7 +375,7 @@ impl Events {
 
     /// Like [`Events::settle`], for messages that were handled at best as `disposition` says.
     fn settle_as(&mut self, disposition: Disposition) {
-        self.hold_row();
+        self.hold_run();
         self.held.iter_mut().for_each(|c| c.disposition = c.disposition.max(disposition));
         self.settle();
     }
@@ -383,16 +383,16 @@ impl Events {
     fn report(&mut self) {
         if !self.owed.is_empty() {
             let owed = std::mem::take(&mut self.owed);
-            self.owner.shared.inbox.push(Request::Command(Command::Consumed(owed)));
+            self.owner.shared.commands.push(Request::Command(Command::Consumed(owed)));
         }
-        self.owner.shared.outbox.consumed(std::mem::take(&mut self.owed_weight));
+        self.owner.shared.events.consumed(std::mem::take(&mut self.owed_weight));
     }
 
     /// `Ready` when there are events, or never will be.
     fn refill(&mut self, cx: Option<&Context<'_>>) -> Poll<()> {
         // Before sleeping: senders may be waiting for exactly this.
         self.report();
-        match self.owner.shared.outbox.refill(cx.map(|cx| cx.waker())) {
+        match self.owner.shared.events.refill(cx.map(|cx| cx.waker())) {
             Refill::Items(items) => {
                 self.ready = items;
                 Poll::Ready(())
@@ -427,7 +427,7 @@ impl Events {
                     None => continue,
                 }
             }
-            if let Some(event) = self.next_of_row() {
+            if let Some(event) = self.next_of_run() {
                 return Some(Happening::Event(event));
             }
             match self.ready.pop_front()? {
@@ -435,8 +435,8 @@ impl Events {
                 Item::Rejoining { reason } => {
                     return Some(Happening::Event(Event::Rejoining { reason }));
                 }
-                Item::TailUnknown { of } => {
-                    return Some(Happening::Event(Event::TailUnknown { of }));
+                Item::FlushIncomplete { of } => {
+                    return Some(Happening::Event(Event::FlushIncomplete { of }));
                 }
                 Item::NotSynchronous { view } => {
                     return Some(Happening::Event(Event::NotSynchronous { view }));
@@ -449,8 +449,8 @@ impl Events {
                 Item::Suspected { member, by, reason } => {
                     return Some(Happening::Event(Event::Suspected { member, by, reason }));
                 }
-                Item::Primary { view, primacy } => {
-                    return Some(Happening::Event(Event::Primary { view, primacy }));
+                Item::Primary { view, primary_status } => {
+                    return Some(Happening::Event(Event::Primary { view, primary_status }));
                 }
                 Item::StateRequested(r) => {
                     return Some(Happening::Event(Event::StateRequested(r)));
@@ -466,7 +466,7 @@ impl Events {
                     self.from = from;
                     self.batch = messages.into_iter();
                 }
-                Item::Row(row) => self.row = Some(Reading::of(row)),
+                Item::Run(row) => self.row = Some(Reading::of(row)),
             }
         }
     }
@@ -493,19 +493,19 @@ impl Events {
         }
     }
 
-    fn next_of_row(&mut self) -> Option<Event> {
+    fn next_of_run(&mut self) -> Option<Event> {
         loop {
             let row = self.row.as_mut()?;
             let Some(payload) = row.next() else { break };
             let (from, number) = (row.from, (row.numbered_by, row.number));
-            self.held_weight += crate::inbox::cost_of(payload.len());
+            self.held_weight += crate::command_queue::cost_of(payload.len());
             self.last = Some((from, row.account.place));
             let message = Message::received(Address(from), payload);
             if let Some(event) = self.unless_in_state(from, Some(number), message) {
                 return Some(event);
             }
         }
-        self.end_row();
+        self.end_run();
         None
     }
 }
@@ -528,9 +528,9 @@ impl Drop for Events {
         while self.take_ready().is_some() {}
         self.settle_as(unread);
         self.report();
-        let rest = self.owner.shared.outbox.abandon(unread, later);
+        let rest = self.owner.shared.events.abandon(unread, later);
         if !rest.is_empty() {
-            self.owner.shared.inbox.push(Request::Command(Command::Consumed(rest)));
+            self.owner.shared.commands.push(Request::Command(Command::Consumed(rest)));
         }
     }
 }
@@ -538,8 +538,8 @@ impl Drop for Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inbox::Inbox;
-    use crate::outbox::Outbox;
+    use crate::command_queue::CommandQueue;
+    use crate::event_queue::EventQueue;
     use crate::shared::{Clock, Ended, Shared};
     use rgroups_core::{Pool, Receipt, RsvpTag, wire};
     use tokio::sync::watch;
@@ -556,9 +556,9 @@ mod tests {
             name: "A".into(),
             cluster: "test".into(),
             clock: Clock::start(),
-            inbox: Inbox::new(Arc::new(waker)),
-            outbox: Outbox::new(1000, 16_000_000),
-            largest: crate::largest::Largest::default(),
+            commands: CommandQueue::new(Arc::new(waker)),
+            events: EventQueue::new(1000, 16_000_000),
+            largest: crate::size_limits::SizeLimits::default(),
             report_consumed,
             view: watch::Sender::default(),
             leading: watch::Sender::default(),
@@ -587,11 +587,11 @@ mod tests {
             m
         };
         let messages = rsvp.iter().map(message).collect();
-        events.owner.shared.outbox.push(vec![Item::Messages { from: FROM, messages }]);
+        events.owner.shared.events.push(vec![Item::Messages { from: FROM, messages }]);
     }
 
     fn reported(events: &Events) -> Vec<Consumed> {
-        let taken = events.owner.shared.inbox.take(u64::MAX, usize::MAX);
+        let taken = events.owner.shared.commands.take(u64::MAX, usize::MAX);
         let consumed = |r| match r {
             Request::Command(Command::Consumed(list)) => list,
             _ => Vec::new(),
@@ -620,7 +620,7 @@ mod tests {
             rgroups_core::Message::from(m.with_header(wire::ProtId::NAKACK2, header))
         };
         let messages = [1, 2, 3].map(message).into();
-        events.owner.shared.outbox.push(vec![Item::Messages { from: FROM, messages }]);
+        events.owner.shared.events.push(vec![Item::Messages { from: FROM, messages }]);
         let mut contents = rgroups_core::protocols::state::Contents::up_to([(FROM, 2)]);
         contents.skip(FROM, 0, 1);
         events.owner.shared.cuts.add(contents);

@@ -2,7 +2,7 @@
 
 use crate::Address;
 use crate::shared::Shared;
-use rgroups_core::Primacy;
+use rgroups_core::PrimaryStatus;
 use std::sync::{Arc, PoisonError};
 use tokio::sync::watch;
 
@@ -81,7 +81,7 @@ impl Leaders {
         let leading = *self.inner.borrow();
         let claim = *self.shared.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.shared.clock.now();
-        if leading.closed || claim.is_some_and(|c| c.at(now) != Primacy::Yes) {
+        if leading.closed || claim.is_some_and(|c| c.at(now) != PrimaryStatus::Yes) {
             return Leader::Nobody;
         }
         self.told(leading)
@@ -114,8 +114,12 @@ impl Leaders {
 impl Leading {
     /// What holds for a view with this coordinator, where this is said of it. Returns whether that is
     /// new.
-    pub(crate) fn set(&mut self, coordinator: Address, primacy: Option<Primacy>) -> bool {
-        let leads = primacy.is_none_or(|p| p == Primacy::Yes);
+    pub(crate) fn set(
+        &mut self,
+        coordinator: Address,
+        primary_status: Option<PrimaryStatus>,
+    ) -> bool {
+        let leads = primary_status.is_none_or(|p| p == PrimaryStatus::Yes);
         let leader = leads.then_some(coordinator);
         let is_new = self.changes == 0 || self.leader != leader;
         if is_new {
@@ -138,16 +142,16 @@ mod tests {
     fn nobody_leads_outside_the_primary_view_and_each_change_counts() {
         let [a, b] = [1, 2].map(Address::from_bits);
         let mut l = Leading::default();
-        for (coordinator, primacy, new, leader) in [
-            (a, Some(Primacy::Unknown), true, None),
-            (a, Some(Primacy::No), false, None),
-            (a, Some(Primacy::Yes), true, Some(a)),
-            (a, Some(Primacy::Yes), false, Some(a)),
-            (b, Some(Primacy::Yes), true, Some(b)),
-            (b, Some(Primacy::Unknown), true, None),
+        for (coordinator, primary_status, new, leader) in [
+            (a, Some(PrimaryStatus::Unknown), true, None),
+            (a, Some(PrimaryStatus::No), false, None),
+            (a, Some(PrimaryStatus::Yes), true, Some(a)),
+            (a, Some(PrimaryStatus::Yes), false, Some(a)),
+            (b, Some(PrimaryStatus::Yes), true, Some(b)),
+            (b, Some(PrimaryStatus::Unknown), true, None),
             (b, None, true, Some(b)),
         ] {
-            assert_eq!(l.set(coordinator, primacy), new, "{coordinator} {primacy:?}");
+            assert_eq!(l.set(coordinator, primary_status), new, "{coordinator} {primary_status:?}");
             assert_eq!(l.leader, leader);
         }
         assert_eq!(l.changes, 5);

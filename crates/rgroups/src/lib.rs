@@ -49,24 +49,24 @@ mod block_on;
 pub mod blocking;
 mod channel;
 pub mod codes;
+mod command_queue;
 mod config;
 mod counter;
 mod diag;
 mod driver;
 mod error;
+mod event_queue;
 mod events;
-mod inbox;
-mod largest;
 mod leader;
 mod lock;
 pub mod map;
 mod message;
 mod net;
-mod outbox;
-mod primacy;
+mod primary_status;
 mod receiver;
 pub mod rpc;
 mod shared;
+mod size_limits;
 mod state;
 mod stats;
 mod view;
@@ -74,10 +74,10 @@ mod view;
 pub use address::Address;
 pub use block_on::block_on;
 pub use channel::{
-    Admin, Channel, ChannelBuilder, Sync, SyncEnd, SyncLevel, SyncOutcome, TrySend, Views,
+    AckOptions, Admin, Channel, ChannelBuilder, SyncEnd, SyncLevel, SyncOutcome, TrySend, Views,
 };
 pub use config::{
-    Config, ConfigLoader, ConfigReport, Finding, Place, Setting, Severity, StackFile, presets,
+    Config, ConfigLoader, ConfigReport, Diagnostic, Location, Setting, Severity, StackFile, presets,
 };
 pub use counter::{Counter, CounterError};
 pub use driver::Pump;
@@ -90,17 +90,15 @@ pub use net::bind::{
     BIND_VARIABLE, BindChoice, BindOrigin, DEFAULT_BIND_RULE, IpVersion, NetInterface,
     NoBindAddress, choose_bind_addr, interfaces,
 };
-pub use primacy::Primacy;
+pub use primary_status::PrimaryStatus;
 pub use receiver::{Failed, Receiver};
 pub use state::{
     State, StateAttempt, StateError, StatePart, StateReader, StateResponder, StateWriter,
 };
 pub use stats::{
-    Credit, Gauges, Heard, Inspection, SendWindow, Stability, Stats, Suspicion, Window,
+    Credit, ForeignTraffic, Gauges, Inspection, SendWindow, Stability, Stats, Suspicion, Window,
 };
 pub use view::{View, ViewDiff, ViewId};
-
-pub(crate) use rgroups_core::tag;
 
 /// The protocols, for those who write their own. The shape may change.
 #[doc(hidden)]

@@ -1,12 +1,12 @@
 //! Locks and semaphores that all members of a group share.
 
+use crate::command_queue::Request;
 use crate::error::Diagnose;
-use crate::inbox::Request;
 use crate::{Address, Channel, SendError};
-use rgroups_core::protocols::lock::{
+use rgroups_core::services::lock::{
     LockCall, LockFailure, LockLoss as CoreLoss, LockName, LockStatus as CoreStatus, LockWait,
 };
-use rgroups_core::{Command, OpId, SendResult};
+use rgroups_core::{Command, OpId, OpResult};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -195,9 +195,9 @@ impl Lock {
         let shared = self.channel.shared();
         let (name, by) = (self.name.clone(), shared.clock.now() + within);
         let make = |op| Request::LockStatus { op, name, by, reply };
-        let op = shared.inbox.ask(make).ok_or(LockError::Closed)?;
+        let op = shared.commands.ask(make).ok_or(LockError::Closed)?;
         match self.channel.waiting(op).answer(answer).await {
-            Ok(SendResult::LockStatus(result)) => result.map(LockStatus::from).map_err(failure),
+            Ok(OpResult::LockStatus(result)) => result.map(LockStatus::from).map_err(failure),
             // Nothing else ends such a call.
             Ok(_) | Err(_) => Err(LockError::Closed),
         }
@@ -215,12 +215,12 @@ impl Lock {
             Some(t) => LockWait::For(t),
         };
         let make = |op| Request::Acquire { op, name, wait, by, lose, reply };
-        let op = shared.inbox.ask(make).ok_or(LockError::Closed)?;
+        let op = shared.commands.ask(make).ok_or(LockError::Closed)?;
         // From here on whatever is granted is given back, also if this future is dropped.
         let hold = Hold { channel: self.channel.clone(), op, given_back: false };
         match self.channel.waiting(op).answer(answer).await {
-            Ok(SendResult::Locked(Ok(token))) => Ok(LockGuard { hold, token, lost }),
-            Ok(SendResult::Locked(Err(why))) => Err(failure(why)),
+            Ok(OpResult::Locked(Ok(token))) => Ok(LockGuard { hold, token, lost }),
+            Ok(OpResult::Locked(Err(why))) => Err(failure(why)),
             // Nothing else ends such a call.
             Ok(_) | Err(_) => Err(LockError::Closed),
         }
@@ -292,11 +292,11 @@ impl LockGuard {
         let (reply, answer) = oneshot::channel();
         let hold = self.hold.op;
         let make = |op| Request::Release { op, hold, reply };
-        let inbox = &self.hold.channel.shared().inbox;
-        let op = inbox.ask(make).ok_or(LockError::Closed)?;
+        let commands = &self.hold.channel.shared().commands;
+        let op = commands.ask(make).ok_or(LockError::Closed)?;
         self.hold.given_back = true;
         match self.hold.channel.waiting(op).answer(answer).await {
-            Ok(SendResult::Unlocked(result)) => result.map_err(failure),
+            Ok(OpResult::Unlocked(result)) => result.map_err(failure),
             Ok(_) | Err(_) => Err(LockError::Closed),
         }
     }
@@ -314,7 +314,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         if !self.given_back {
             let release = LockCall::Release { op: None, hold: self.op };
-            self.channel.shared().inbox.push(Request::Command(Command::Lock(release)));
+            self.channel.shared().commands.push(Request::Command(Command::Lock(release)));
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Messages as applications see them.
 
-use crate::Address;
-use crate::SendError;
+use crate::{Address, SendError};
 use bytes::{Bytes, BytesMut};
-use rgroups_core::wire::{self, Body, Object, Value};
+use rgroups_core::wire::{
+    Body, Object, Value, {self},
+};
 
 pub use rgroups_core::wire::Flags;
 

@@ -1,12 +1,15 @@
 //! Callback style, for programs that are shaped like Java receivers.
 
 use crate::events::Happening;
-use crate::{Address, Event, Events, Message, Primacy, StateResponder, View, ViewId, block_on};
+use crate::{
+    Address, Event, Events, Message, PrimaryStatus, StateResponder, View, ViewId, block_on,
+};
 use bytes::Bytes;
 use std::future::Future;
-use std::io;
-use std::panic::{self, AssertUnwindSafe};
-use std::thread;
+use std::panic::{
+    AssertUnwindSafe, {self},
+};
+use std::{io, thread};
 
 /// The error of a [`Receiver`] that failed to process a message. Any error converts to it, so `?`
 /// works. Senders learn of it through [`SyncOutcome::failed`](crate::SyncOutcome::failed).
@@ -50,8 +53,8 @@ pub trait Receiver: Send + 'static {
     }
 
     /// A member was excluded, and whether all that survived it deliver the same of its last messages
-    /// is not known ([`Event::TailUnknown`]).
-    fn tail_unknown(&mut self, of: Vec<Address>) -> impl Future<Output = ()> + Send {
+    /// is not known ([`Event::FlushIncomplete`]).
+    fn flush_incomplete(&mut self, of: Vec<Address>) -> impl Future<Output = ()> + Send {
         let _ = of;
         async {}
     }
@@ -93,8 +96,12 @@ pub trait Receiver: Send + 'static {
 
     /// Whether the installed view is the primary one is known now, or not known any more
     /// ([`Event::Primary`]).
-    fn primary(&mut self, view: ViewId, primacy: Primacy) -> impl Future<Output = ()> + Send {
-        let _ = (view, primacy);
+    fn primary(
+        &mut self,
+        view: ViewId,
+        primary_status: PrimaryStatus,
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (view, primary_status);
         async {}
     }
 
@@ -137,15 +144,15 @@ async fn dispatch<R: Receiver>(happening: Happening, receiver: &mut R) -> Result
             receiver.messages_dropped(from, count).await;
         }
         Happening::Event(Event::Rejoining { reason }) => receiver.rejoining(reason).await,
-        Happening::Event(Event::TailUnknown { of }) => receiver.tail_unknown(of).await,
+        Happening::Event(Event::FlushIncomplete { of }) => receiver.flush_incomplete(of).await,
         Happening::Event(Event::NotSynchronous { view }) => receiver.not_synchronous(view).await,
         Happening::Event(Event::StateDiscarded) => receiver.state_discarded().await,
         Happening::Event(Event::NotUniform) => receiver.not_uniform().await,
         Happening::Event(Event::Suspected { member, by, reason }) => {
             receiver.suspected(member, by, reason).await;
         }
-        Happening::Event(Event::Primary { view, primacy }) => {
-            receiver.primary(view, primacy).await;
+        Happening::Event(Event::Primary { view, primary_status }) => {
+            receiver.primary(view, primary_status).await;
         }
         Happening::Event(Event::StateRequested(r)) => receiver.get_state(r).await,
     }

@@ -1,18 +1,18 @@
 //! What the handles of a channel and its driver have in common.
 
+use crate::command_queue::{CommandQueue, QueueId};
 use crate::error::CloseError;
-use crate::inbox::{Inbox, Line};
-use crate::largest::Largest;
+use crate::event_queue::EventQueue;
 use crate::leader::Leading;
-use crate::map::MapCopy;
-use crate::outbox::Outbox;
+use crate::map::MapReplica;
 use crate::rpc::Service;
+use crate::size_limits::SizeLimits;
 use crate::state::{Acceptor, Cut, Form};
 use crate::stats::{Gauges, Stats};
 use crate::{Address, View};
 use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::state::Contents;
-use rgroups_core::{Primacy, PrimaryClaim, Time, Uuid};
+use rgroups_core::{PrimaryClaim, PrimaryStatus, Time, Uuid};
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,9 +70,9 @@ pub(crate) struct Shared {
     pub(crate) name: Arc<str>,
     pub(crate) cluster: String,
     pub(crate) clock: Clock,
-    pub(crate) inbox: Inbox,
-    pub(crate) outbox: Outbox,
-    pub(crate) largest: Largest,
+    pub(crate) commands: CommandQueue,
+    pub(crate) events: EventQueue,
+    pub(crate) largest: SizeLimits,
     /// Consumption is reported when this many bytes have come together, or nothing is left to read.
     pub(crate) report_consumed: u64,
     /// Where other members are looked for, in words.
@@ -99,7 +99,7 @@ pub(crate) struct Shared {
     /// The handlers of calls, if the application has any.
     pub(crate) service: Mutex<Option<Arc<Service>>>,
     /// The map that this channel is for, if it is for one.
-    pub(crate) map: Mutex<Option<Arc<MapCopy>>>,
+    pub(crate) map: Mutex<Option<Arc<MapReplica>>>,
 }
 
 /// The socket of STATE_SOCK.
@@ -159,7 +159,10 @@ impl Shared {
     pub(crate) fn set_claim(&self, claim: Option<PrimaryClaim>) {
         let until = match claim {
             Some(PrimaryClaim {
-                minority: Minority::Refuse, primacy: Primacy::Yes, until, ..
+                minority: Minority::Refuse,
+                primary_status: PrimaryStatus::Yes,
+                until,
+                ..
             }) => until.0,
             Some(PrimaryClaim { minority: Minority::Refuse, .. }) => 0,
             Some(PrimaryClaim { minority: Minority::Report | Minority::Leave, .. }) | None => {
@@ -173,19 +176,19 @@ impl Shared {
     /// Counters, as of the last turn of the driver.
     pub(crate) fn stats(&self) -> Stats {
         let mut s = *self.stats.lock().unwrap_or_else(PoisonError::into_inner);
-        s.dropped_over_inbound_limit = self.outbox.gauges().3;
+        s.dropped_over_inbound_limit = self.events.gauges().3;
         s
     }
 
     pub(crate) fn gauges(&self) -> Gauges {
-        let (events_queued, events_queued_bytes, unconsumed_bytes, _) = self.outbox.gauges();
+        let (events_queued, events_queued_bytes, unconsumed_bytes, _) = self.events.gauges();
         let blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Gauges {
             events_queued,
             events_queued_bytes,
             unconsumed_bytes,
-            outbound_bytes: self.inbox.bytes(),
-            multicast_window: self.inbox.window(Line::Multicast).0,
+            outbound_bytes: self.commands.bytes(),
+            multicast_window: self.commands.window(QueueId::Multicast).0,
             blocked_for: blocked.as_ref().map(|b| b.since.elapsed()),
             blocked_on: blocked.map(|b| b.by).unwrap_or_default(),
         }
@@ -209,12 +212,12 @@ impl Shared {
     }
 
     /// This channel is for this map.
-    pub(crate) fn keep(&self, map: Arc<MapCopy>) {
+    pub(crate) fn keep(&self, map: Arc<MapReplica>) {
         *self.map.lock().unwrap_or_else(PoisonError::into_inner) = Some(map);
     }
 
     /// The map that it is for.
-    pub(crate) fn map(&self) -> Option<Arc<MapCopy>> {
+    pub(crate) fn map(&self) -> Option<Arc<MapReplica>> {
         self.map.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

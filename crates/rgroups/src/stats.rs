@@ -2,7 +2,7 @@
 
 use crate::Address;
 use rgroups_core as core;
-use rgroups_core::event::{CreditAccount, WindowGauge, WindowKind};
+use rgroups_core::stack::event::{CreditAccount, WindowGauge, WindowKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -145,13 +145,13 @@ pub struct Inspection {
     /// occurred.
     pub dropped: Vec<(String, u64)>,
     /// Other clusters whose messages came to our address, by name.
-    pub clusters_heard: Vec<Heard>,
+    pub clusters_heard: Vec<ForeignTraffic>,
     /// Versions other than ours of packets that came, such as "5.4.3".
-    pub versions_heard: Vec<Heard>,
+    pub versions_heard: Vec<ForeignTraffic>,
     /// Members that sent although they are not in the view.
-    pub outsiders_heard: Vec<Heard>,
+    pub outsiders_heard: Vec<ForeignTraffic>,
     /// What was wrong with the last bytes that were no packets.
-    pub garbage_heard: Option<Heard>,
+    pub garbage_heard: Option<ForeignTraffic>,
 }
 
 /// A member that failure detection suspects.
@@ -175,7 +175,7 @@ impl From<core::Suspicion> for Suspicion {
 /// Something that was heard of processes outside the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Heard {
+pub struct ForeignTraffic {
     /// What; text of other processes is escaped.
     pub what: String,
     /// How often.

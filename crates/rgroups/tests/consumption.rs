@@ -3,7 +3,7 @@
 mod common;
 
 use common::{Kind, Member, PATIENCE, cluster, config, join, message, numbered, numbers};
-use rgroups::{Channel, Message, Sync, block_on};
+use rgroups::{AckOptions, Channel, Message, block_on};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -172,7 +172,7 @@ fn a_synchronous_send_from_the_reading_task_needs_nobody_else_to_read_for_it() {
         b
     });
     for n in 0..20 {
-        let sent = a.ch.send_and_wait(Message::multicast(numbered(n, 1000)), Sync::default());
+        let sent = a.ch.send_and_wait(Message::multicast(numbered(n, 1000)), AckOptions::default());
         let outcome = block_on(sent).expect("open");
         assert!(outcome.is_complete(), "{outcome:?}");
         message(&mut a);
@@ -185,7 +185,7 @@ fn a_synchronous_send_from_the_reading_task_needs_nobody_else_to_read_for_it() {
 fn synchronous_sends_from_both_reading_tasks_end_and_name_the_other() {
     let members = cluster(&config(Kind::InProcess), 2);
     let addresses: Vec<_> = members.iter().map(|m| m.ch.address()).collect();
-    let sync = Sync { timeout: Some(Duration::from_secs(1)), ..Sync::default() };
+    let sync = AckOptions { timeout: Some(Duration::from_secs(1)), ..AckOptions::default() };
     let wait = |m: &Member| {
         let (ch, sync) = (m.ch.clone(), sync.clone());
         thread::spawn(move || block_on(ch.send_and_wait(Message::multicast("x"), sync)))

@@ -2,7 +2,7 @@
 //! detector on 7900, as the default stacks have it.
 
 use crate::network::Host;
-use rgroups_core::net::ConnId;
+use rgroups_core::stack::net::ConnId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const TRANSPORT_PORT: u16 = 7800;

@@ -3,8 +3,10 @@
 
 use crate::network::{Host, Network};
 use bytes::{Bytes, BytesMut};
-use rgroups_core::wire::tcp::{encode_frame_length, encode_graceful_close};
-use rgroups_core::wire::{Encode as _, tcp::StreamDecoder, tcp::StreamItem};
+use rgroups_core::wire::Encode as _;
+use rgroups_core::wire::tcp::{
+    StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
+};
 
 /// `bytes` without what the rules drop. Rules that delay do not apply to streams.
 pub(crate) fn filter_frames(from: Host, to: Host, bytes: Bytes, net: &mut Network) -> Bytes {

@@ -1,10 +1,10 @@
 //! A run as text, one line a fact, and its hash: equal seeds must give equal hashes.
 
 use crate::cluster::{StateEnded, number, use_number};
-use crate::history::{Asked, Fact, History, MessageId, Phase, What};
-use rgroups_core::app::{SendRefusal, SyncEnd};
-use rgroups_core::rpc::Row;
-use rgroups_core::{Pool, SendResult, Trace, Uuid, View, ViewId};
+use crate::history::{Asked, EventKind, Fact, History, MessageId, Phase};
+use rgroups_core::services::rpc::MemberResponse;
+use rgroups_core::stack::app::{SendRefusal, SyncEnd};
+use rgroups_core::{OpResult, Pool, Trace, Uuid, View, ViewId};
 use std::fmt::Write;
 
 /// The running hash of a transcript, and its lines if they are kept.
@@ -63,120 +63,124 @@ fn write_fact(w: &mut String, fact: &Fact, h: &History) -> std::fmt::Result {
 
 /// The text of a fact without time and node.
 #[must_use]
-pub fn describe(what: &What, h: &History) -> String {
+pub fn describe(what: &EventKind, h: &History) -> String {
     let mut line = String::new();
     let wrote = write_what(&mut line, what, h);
     assert!(wrote.is_ok(), "writing to a string cannot fail");
     line
 }
 
-fn write_what(w: &mut String, what: &What, h: &History) -> std::fmt::Result {
+fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result {
     match what {
-        What::Started => write!(w, "starts"),
-        What::Died { power_off: false } => write!(w, "killed"),
-        What::Died { power_off: true } => write!(w, "power off"),
-        What::Undelivered(by) => write!(w, "gives up messages, blocked on {} members", by.len()),
-        What::LeaveAsked => write!(w, "leaves"),
-        What::Left { confirmed: true } => write!(w, "left"),
-        What::Left { confirmed: false } => write!(w, "left without an answer"),
-        What::Frozen(true) => write!(w, "frozen"),
-        What::Frozen(false) => write!(w, "resumed"),
-        What::Slowed(by) => write!(w, "slowed by {by:?}"),
-        What::Consumes(None) => write!(w, "consumes"),
-        What::Consumes(Some(0)) => write!(w, "stops consuming"),
-        What::Consumes(Some(rate)) => write!(w, "consumes {rate} bytes/s"),
-        What::ConnectFailed(why) => write!(w, "could not join: {why}"),
-        What::Rejoining(why) => write!(w, "joins anew: {why}"),
-        What::View(v) => write!(w, "view {}", view(v, h)),
-        What::Sent(m) => write!(w, "sends {}", message(*m, h)),
-        What::Resolved(m, how) => write!(w, "#{} {}", m.0, result(how, h)),
-        What::Flushes(op, _) => write!(w, "starts flush {}", op.0 as u32),
-        What::Flushed(op, how) => write!(w, "flush {} {}", op.0 as u32, result(how, h)),
-        What::Failing(true) => write!(w, "fails to process messages"),
-        What::Failing(false) => write!(w, "processes messages again"),
-        What::Blocked(m, by) => match m {
+        EventKind::Started => write!(w, "starts"),
+        EventKind::Died { power_off: false } => write!(w, "killed"),
+        EventKind::Died { power_off: true } => write!(w, "power off"),
+        EventKind::Undelivered(by) => {
+            write!(w, "gives up messages, blocked on {} members", by.len())
+        }
+        EventKind::LeaveAsked => write!(w, "leaves"),
+        EventKind::Left { confirmed: true } => write!(w, "left"),
+        EventKind::Left { confirmed: false } => write!(w, "left without an answer"),
+        EventKind::Frozen(true) => write!(w, "frozen"),
+        EventKind::Frozen(false) => write!(w, "resumed"),
+        EventKind::Slowed(by) => write!(w, "slowed by {by:?}"),
+        EventKind::Consumes(None) => write!(w, "consumes"),
+        EventKind::Consumes(Some(0)) => write!(w, "stops consuming"),
+        EventKind::Consumes(Some(rate)) => write!(w, "consumes {rate} bytes/s"),
+        EventKind::ConnectFailed(why) => write!(w, "could not join: {why}"),
+        EventKind::Rejoining(why) => write!(w, "joins anew: {why}"),
+        EventKind::View(v) => write!(w, "view {}", view(v, h)),
+        EventKind::Sent(m) => write!(w, "sends {}", message(*m, h)),
+        EventKind::Resolved(m, how) => write!(w, "#{} {}", m.0, result(how, h)),
+        EventKind::Flushes(op, _) => write!(w, "starts flush {}", op.0 as u32),
+        EventKind::Flushed(op, how) => write!(w, "flush {} {}", op.0 as u32, result(how, h)),
+        EventKind::Failing(true) => write!(w, "fails to process messages"),
+        EventKind::Failing(false) => write!(w, "processes messages again"),
+        EventKind::Blocked(m, by) => match m {
             Some(m) => write!(w, "#{} blocked by {}", m.0, names(by, h)),
             None => write!(w, "blocked by {}", names(by, h)),
         },
-        What::Delivered { message: m, from, multicast } => {
+        EventKind::Delivered { message: m, from, multicast } => {
             let kind = if *multicast { "" } else { " (unicast)" };
             write!(w, "delivers #{} of {}{kind}", m.0, h.name_of(*from))
         }
-        What::Calls(op) => write!(w, "makes call {}", number(*op)),
-        What::CallEnded(op, how) => write!(w, "call {}: {}", number(*op), result(how, h)),
-        What::CarriedOut(op, by) => {
+        EventKind::Calls(op) => write!(w, "makes call {}", number(*op)),
+        EventKind::CallEnded(op, how) => write!(w, "call {}: {}", number(*op), result(how, h)),
+        EventKind::CarriedOut(op, by) => {
             write!(w, "carries out call {} of {}", number(*op), h.name_of(*by))
         }
-        What::AnswersCall(op, by, given) => {
+        EventKind::AnswersCall(op, by, given) => {
             write!(w, "answers call {} of {}: {given:?}", number(*op), h.name_of(*by))
         }
-        What::Uses(u) => {
+        EventKind::Uses(u) => {
             write!(w, "use {} of {} within {:?}: ", use_number(u.op), u.object, u.within)?;
             match u.asked {
                 Asked::Counter(action) => write!(w, "{action:?}"),
                 Asked::Lock { hold } => write!(w, "lock for {hold:?}"),
             }
         }
-        What::Used(op, how) => write!(w, "use {}: {}", use_number(*op), result(how, h)),
-        What::FetchesState(_, within) => write!(w, "asks for a state, within {within:?}"),
-        What::StateTaken(known) => write!(w, "takes a state with {} messages", known.len()),
-        What::Map(fact) => write!(w, "map: {fact:?}"),
-        What::NotUniform => write!(w, "the rest of this view is not uniform"),
-        What::GivesBack(op) => write!(w, "gives back {}", use_number(*op)),
-        What::LockLost(op, why) => write!(w, "has lost {}: {why:?}", use_number(*op)),
-        What::StateRequested(by) => write!(w, "is asked for its state by {}", h.name_of(*by)),
-        What::StateFetched(_, StateEnded::Given(from, n)) => {
+        EventKind::Used(op, how) => write!(w, "use {}: {}", use_number(*op), result(how, h)),
+        EventKind::FetchesState(_, within) => write!(w, "asks for a state, within {within:?}"),
+        EventKind::StateTaken(known) => write!(w, "takes a state with {} messages", known.len()),
+        EventKind::Map(fact) => write!(w, "map: {fact:?}"),
+        EventKind::NotUniform => write!(w, "the rest of this view is not uniform"),
+        EventKind::GivesBack(op) => write!(w, "gives back {}", use_number(*op)),
+        EventKind::LockLost(op, why) => write!(w, "has lost {}: {why:?}", use_number(*op)),
+        EventKind::StateRequested(by) => write!(w, "is asked for its state by {}", h.name_of(*by)),
+        EventKind::StateFetched(_, StateEnded::Given(from, n)) => {
             write!(w, "has the state of {} with {n} messages", h.name_of(*from))
         }
-        What::StateFetched(_, StateEnded::Nobody) => write!(w, "begins without a state"),
-        What::StateFetched(_, StateEnded::Failed(f)) => {
+        EventKind::StateFetched(_, StateEnded::Nobody) => write!(w, "begins without a state"),
+        EventKind::StateFetched(_, StateEnded::Failed(f)) => {
             write!(w, "has no state: {:?}", f.end)?;
             for t in &f.tried {
                 write!(w, ", {}: {:?}", h.name_of(t.provider), t.outcome)?;
             }
             Ok(())
         }
-        What::Garbled { from, why } => write!(w, "garbled delivery of {}: {why}", h.name_of(*from)),
-        What::Trace(t) => write_trace(w, t, h),
-        What::Network(what) => write!(w, "{what}"),
-        What::Split(cut) => write!(w, "{}", if cut.is_empty() { "whole" } else { "split" }),
-        What::Credits(pool, list) => {
+        EventKind::Garbled { from, why } => {
+            write!(w, "garbled delivery of {}: {why}", h.name_of(*from))
+        }
+        EventKind::Trace(t) => write_trace(w, t, h),
+        EventKind::Network(what) => write!(w, "{what}"),
+        EventKind::Split(cut) => write!(w, "{}", if cut.is_empty() { "whole" } else { "split" }),
+        EventKind::Credits(pool, list) => {
             write!(w, "{} credits", pool_name(*pool))?;
             list.iter().try_for_each(|a| write!(w, " {}={}", h.name_of(a.peer), a.shown))
         }
-        What::Windows(list) => {
+        EventKind::Windows(list) => {
             write!(w, "windows")?;
             list.iter().try_for_each(|g| {
                 let name = h.name_of(g.peer);
                 write!(w, " {name}:{}/{}/{}", g.low, g.delivered, g.received)
             })
         }
-        What::Unread(list) => {
+        EventKind::Unread(list) => {
             write!(w, "unread")?;
             list.iter().try_for_each(|(m, n)| write!(w, " {}={n}", h.name_of(*m)))
         }
-        What::PurgedTooEarly { of, upto, behind } => {
+        EventKind::PurgedTooEarly { of, upto, behind } => {
             write!(w, "purged {} up to {upto} too early for", h.name_of(*of))?;
             behind.iter().try_for_each(|(m, n)| write!(w, " {}@{n}", h.name_of(*m)))
         }
-        What::TokensOutstanding(n) => write!(w, "{n} sends unresolved"),
-        What::OversizedPacket(n) => write!(w, "packet of {n} bytes"),
-        What::SentAgain(m) => write!(w, "sends #{} again, which is unreliable", m.0),
-        What::Taken(m) => write!(w, "takes #{}", m.0),
-        What::Assembling(n) => write!(w, "{n} bytes not complete"),
-        What::Handles { connections, timer: false } => write!(w, "{connections} connections"),
-        What::Handles { connections, timer: true } => {
+        EventKind::TokensOutstanding(n) => write!(w, "{n} sends unresolved"),
+        EventKind::OversizedPacket(n) => write!(w, "packet of {n} bytes"),
+        EventKind::SentAgain(m) => write!(w, "sends #{} again, which is unreliable", m.0),
+        EventKind::Taken(m) => write!(w, "takes #{}", m.0),
+        EventKind::Assembling(n) => write!(w, "{n} bytes not complete"),
+        EventKind::Handles { connections, timer: false } => write!(w, "{connections} connections"),
+        EventKind::Handles { connections, timer: true } => {
             write!(w, "{connections} connections, a timer")
         }
-        What::ToldOfSuspect(m) => write!(w, "is told that {} is suspected", h.name_of(*m)),
-        What::StateUnread { bytes, .. } => write!(w, "{bytes} bytes of a state unread"),
-        What::ConnectedTo(peers) => write!(w, "{} connections to members", peers.len()),
-        What::Knows(peers) => write!(w, "knows {}", names(peers, h)),
-        What::RequestsPending(n) => write!(w, "{n} requests pending"),
-        What::Unserved(n) => write!(w, "{n} numbers were asked of it in vain"),
-        What::Livelock => write!(w, "livelock"),
-        What::Panicked(why) => write!(w, "panicked: {why}"),
-        What::Phase(p) => write!(w, "== {}", phase_name(*p)),
+        EventKind::ToldOfSuspect(m) => write!(w, "is told that {} is suspected", h.name_of(*m)),
+        EventKind::StateUnread { bytes, .. } => write!(w, "{bytes} bytes of a state unread"),
+        EventKind::ConnectedTo(peers) => write!(w, "{} connections to members", peers.len()),
+        EventKind::Knows(peers) => write!(w, "knows {}", names(peers, h)),
+        EventKind::RequestsPending(n) => write!(w, "{n} requests pending"),
+        EventKind::Unserved(n) => write!(w, "{n} numbers were asked of it in vain"),
+        EventKind::Livelock => write!(w, "livelock"),
+        EventKind::Panicked(why) => write!(w, "panicked: {why}"),
+        EventKind::Phase(p) => write!(w, "== {}", phase_name(*p)),
     }
 }
 
@@ -202,12 +206,12 @@ fn write_trace(w: &mut String, t: &Trace, h: &History) -> std::fmt::Result {
             write!(w, "tail of {}: delivered up to {delivered}, and {ahead:?}", n(of))
         }
         Trace::OrderedTailDiscarded { of } => write!(w, "discards the ordered tail of {}", n(of)),
-        Trace::TailUnknown { of } => write!(w, "tail unknown: {}", names(of, h)),
+        Trace::FlushIncomplete { of } => write!(w, "tail unknown: {}", names(of, h)),
         Trace::NotSynchronous { view } => {
             write!(w, "{} is not synchronous", view_id(view, h))
         }
-        Trace::Primary { view, primacy, lasts } => {
-            write!(w, "{} is primary: {primacy:?}, for {lasts:?}", view_id(view, h))
+        Trace::Primary { view, primary_status, lasts } => {
+            write!(w, "{} is primary: {primary_status:?}, for {lasts:?}", view_id(view, h))
         }
         Trace::PrimaryFormed { view } => write!(w, "{} has become primary", view_id(view, h)),
         Trace::Stability { view } => write!(w, "stability in {}", view_id(view, h)),
@@ -270,10 +274,10 @@ fn message(m: MessageId, h: &History) -> String {
     format!("#{} to {to}, {} bytes{oob}", m.0, sent.size)
 }
 
-fn result(how: &SendResult, h: &History) -> String {
+fn result(how: &OpResult, h: &History) -> String {
     match how {
-        SendResult::Sent => "sent".into(),
-        SendResult::Synced(o) => {
+        OpResult::Sent => "sent".into(),
+        OpResult::Synced(o) => {
             let end = match o.end {
                 SyncEnd::Complete => "complete",
                 SyncEnd::TimedOut => "timed out",
@@ -289,17 +293,17 @@ fn result(how: &SendResult, h: &History) -> String {
             }
             text
         }
-        SendResult::Called(outcome) => {
-            let row = |r: &Row| format!("{} {:?}", h.name_of(r.member), r.status);
+        OpResult::Called(outcome) => {
+            let row = |r: &MemberResponse| format!("{} {:?}", h.name_of(r.member), r.status);
             outcome.rows.iter().map(row).collect::<Vec<_>>().join(", ")
         }
-        SendResult::Counted(Ok(value)) => format!("{value}"),
-        SendResult::Counted(Err(why)) => format!("not done: {why:?}"),
-        SendResult::Locked(Ok(token)) => format!("had, with token {token:#x}"),
-        SendResult::Locked(Err(why)) => format!("not had: {why:?}"),
-        SendResult::LockStatus(Ok(s)) => format!("{} have it, {} wait", s.held, s.waiting),
-        SendResult::LockStatus(Err(why)) => format!("not known who has it: {why:?}"),
-        SendResult::Refused(why) => match why {
+        OpResult::Counted(Ok(value)) => format!("{value}"),
+        OpResult::Counted(Err(why)) => format!("not done: {why:?}"),
+        OpResult::Locked(Ok(token)) => format!("had, with token {token:#x}"),
+        OpResult::Locked(Err(why)) => format!("not had: {why:?}"),
+        OpResult::LockStatus(Ok(s)) => format!("{} have it, {} wait", s.held, s.waiting),
+        OpResult::LockStatus(Err(why)) => format!("not known who has it: {why:?}"),
+        OpResult::Refused(why) => match why {
             SendRefusal::Closed => "refused: closed".into(),
             SendRefusal::NotMember(m) => format!("refused: {} is no member", h.name_of(*m)),
             SendRefusal::TooLarge { size, limit } => format!("refused: {size} above {limit}"),
@@ -336,7 +340,7 @@ fn phase_name(p: Phase) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::Life;
+    use crate::connections::Incarnation;
     use crate::network::Host;
     use rgroups_core::Time;
     use std::sync::Arc;
@@ -350,14 +354,14 @@ mod tests {
 
     fn installed(members: &[Uuid]) -> Fact {
         let v = View::new(2, members[0], members);
-        Fact { at: Time(1_500_000), life: Some(Life(0)), what: What::View(Arc::new(v)) }
+        Fact { at: Time(1_500_000), life: Some(Incarnation(0)), what: EventKind::View(Arc::new(v)) }
     }
 
     #[test]
     fn a_view_is_written_with_names() {
         let h = history();
         let mut t = Transcript::new(true);
-        t.add(&installed(&[h.id(Life(0)), h.id(Life(1))]), &h);
+        t.add(&installed(&[h.id(Incarnation(0)), h.id(Incarnation(1))]), &h);
         assert_eq!(t.lines(), ["0.001500s A: view [A|2] (2) [A, B]"]);
     }
 
@@ -369,7 +373,7 @@ mod tests {
             t.add(&installed(members), &h);
             t.hash()
         };
-        let (a, b) = (h.id(Life(0)), h.id(Life(1)));
+        let (a, b) = (h.id(Incarnation(0)), h.id(Incarnation(1)));
         assert_eq!(hash(&[a, b], true), hash(&[a, b], false));
         assert_ne!(hash(&[a, b], true), hash(&[b, a], true));
     }

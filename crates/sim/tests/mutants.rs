@@ -4,8 +4,10 @@
 //! one that was excluded and still hears those who excluded it.
 #![cfg(feature = "mutants")]
 
-use rgroups_core::mutants::Mutant;
-use rgroups_sim::swarm::{self, Profile, Task};
+use rgroups_core::stack::mutants::Mutant;
+use rgroups_sim::swarm::{
+    Profile, Task, {self},
+};
 
 /// Seeds that a mutant may survive.
 const SEEDS: u64 = 500;

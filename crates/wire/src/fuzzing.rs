@@ -17,7 +17,7 @@ const MAX_FRAME: usize = 1 << 16;
 /// A packet, which is what it is whether it is read as a row or not.
 pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
-    if let Some((start, payloads)) = crate::RowStart::decode(&packet) {
+    if let Some((start, payloads)) = crate::RunStart::decode(&packet) {
         let frame = Frame::decode(packet.clone());
         let numbered = |m: &Message| {
             m.src == Some(start.src.into()) && m.headers.len() == 2 + usize::from(start.wrapped)

@@ -3,10 +3,9 @@
 //! of the vectors and captures.
 
 use crate::error::DecodeErrorKind;
-use crate::header::class;
 use crate::header::{
     CorrelatorKind, EncryptKind, FcHeader, FdSock2Kind, GmsKind, PingKind, RsvpKind, SequencerKind,
-    StableKind, StateTransferKind, StreamingKind, VerifyKind,
+    StableKind, StateTransferKind, StreamingKind, VerifyKind, class,
 };
 use crate::{Body, Decoded, ProtId, Reader};
 

@@ -9,7 +9,9 @@ use crate::{
 use alloc::format;
 use alloc::string::{String, ToString};
 use bytes::Bytes;
-use core::fmt::{self, Write};
+use core::fmt::{
+    Write, {self},
+};
 
 /// How many bytes of a payload are shown.
 const EXCERPT: usize = 64;

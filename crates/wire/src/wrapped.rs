@@ -11,7 +11,7 @@
 
 use crate::header::{SequencerHeader, SequencerKind, class};
 use crate::primitive::WriteExt;
-use crate::row::number;
+use crate::run::number;
 use crate::{Encode, Header, ProtId, Uuid, Writer, address_codec};
 
 const BEFORE_SENDER: [u8; 6] = [0, 0, 2, 0, 0, address_codec::UUID];

@@ -122,7 +122,8 @@ impl<'a> Pair<'a> {
             let mut notices = next.notices.iter().chain(&b.views[at_b + 1].notices);
             let in_lost_tail = is_ordered(history, send)
                 && delivery.view == Some(last)
-                && notices.any(|n| matches!(n, Notice::TailUnknown(of) if of.contains(&sequencer)));
+                && notices
+                    .any(|n| matches!(n, Notice::FlushIncomplete(of) if of.contains(&sequencer)));
             if in_lost_tail || separates(next, a.id, b.id) {
                 return;
             } else if !next.view.members.contains(&sender.id) {
@@ -135,7 +136,7 @@ impl<'a> Pair<'a> {
         // Limits: "Unknown tail", "No tail repair with NAKACK4" and "Lost sequencer tail".
         let mut notices = a.views[last + 1].notices.iter().chain(&b.views[at_b + 1].notices);
         let exempt = notices.any(|notice| match notice {
-            Notice::TailUnknown(of) => of.contains(&sender.id) || is_ordered(history, send),
+            Notice::FlushIncomplete(of) => of.contains(&sender.id) || is_ordered(history, send),
             Notice::NotSynchronous => is_ordered(history, send),
             Notice::Rejoining => true,
         });
@@ -143,7 +144,7 @@ impl<'a> Pair<'a> {
         // after the view.
         let mut later = b.views[at_b + 2..].iter().flat_map(|v| &v.notices).chain(&b.notices);
         let discarded = is_ordered(history, send)
-            && later.any(|n| matches!(n, Notice::TailUnknown(of) if *of == [sender.id]));
+            && later.any(|n| matches!(n, Notice::FlushIncomplete(of) if *of == [sender.id]));
         if exempt || discarded || delivery.view > Some(last) {
             return;
         }

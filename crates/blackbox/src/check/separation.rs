@@ -17,7 +17,7 @@ pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bo
 pub(super) fn loses_sequencer_tail(own: MemberId, old: &LoggedView, new: &LoggedView) -> bool {
     let Some(&sequencer) = old.view.members.first() else { return false };
     // With NAKACK4 the event also names a sequencer that a merge replaces.
-    let is_named = |n: &Notice| matches!(n, Notice::TailUnknown(of) if of.contains(&sequencer));
+    let is_named = |n: &Notice| matches!(n, Notice::FlushIncomplete(of) if of.contains(&sequencer));
     separates(new, own, sequencer) && !new.notices.is_empty() || new.notices.iter().any(is_named)
 }
 

@@ -220,7 +220,7 @@ fn a_sequencer_failure_excuses_a_gap_only_with_an_event() {
         let mut s = Script::new(stack, Ordering::Total);
         s.send(B);
         if event {
-            s.log(C, Record::Notice(Notice::TailUnknown(vec![A])));
+            s.log(C, Record::Notice(Notice::FlushIncomplete(vec![A])));
         }
         s.view(&[B, C], 2, &[B, C]);
         let later = s.send(B);
@@ -359,7 +359,7 @@ fn a_reported_sequencer_tail_explains_a_difference_found_at_a_later_removal() {
         let m = s.send(C);
         s.deliver(&[A], m);
         if event {
-            s.log(B, Record::Notice(Notice::TailUnknown(vec![A])));
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![A])));
         }
         s.view(ALL, 2, &[B, A, C]);
         s.view(&[A, B], 3, &[B, A]);
@@ -375,7 +375,7 @@ fn a_discarded_ordered_tail_may_be_reported_after_the_view() {
         s.deliver(&[A], m);
         s.view(&[A, B], 2, &[A, B]);
         if event {
-            s.log(B, Record::Notice(Notice::TailUnknown(vec![C])));
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
         }
         assert_eq!(check(&s.history).violated().contains(&Rule::TailAgreement), !event);
     }
@@ -390,7 +390,7 @@ fn survivors_agree_on_the_tail_unless_told_otherwise() {
         let m = s.send(C);
         s.deliver(&[A], m);
         if event {
-            s.log(B, Record::Notice(Notice::TailUnknown(vec![C])));
+            s.log(B, Record::Notice(Notice::FlushIncomplete(vec![C])));
         }
         s.view(&[A, B], 2, &[A, B]);
         s.expect_if(bad, Rule::TailAgreement);

@@ -5,7 +5,8 @@ use super::{member_id, member_ids, payload, view_id};
 use crate::record::{Call, CallId, CallResult, Level, Outcome, Record, Send};
 use fastrand::Rng;
 use rgroups::{
-    Address, Channel, Flags, Message, SendError, Sync, SyncEnd, SyncLevel, SyncOutcome, ViewId,
+    AckOptions, Address, Channel, Flags, Message, SendError, SyncEnd, SyncLevel, SyncOutcome,
+    ViewId,
 };
 use std::cell::Cell;
 use std::rc::Rc;
@@ -99,7 +100,7 @@ impl Load {
                     Level::Contiguous => SyncLevel::OnContiguous,
                     Level::Deliver => SyncLevel::OnDeliver,
                 };
-                let sync = Sync { level, timeout: Some(timeout), to: None };
+                let sync = AckOptions { level, timeout: Some(timeout), to: None };
                 self.channel.send_and_wait(message, sync).await.map(|o| self.result(&o, view))
             }
         };

@@ -1,8 +1,12 @@
 //! The log file of a member.
 
-use crate::record::{self, Record};
+use crate::record::{
+    Record, {self},
+};
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::path::Path;
 
 /// Writes each record with one system call, so that `SIGKILL` loses none.

@@ -4,7 +4,9 @@ mod load;
 mod log;
 mod payload;
 
-use crate::record::{self, MemberId, Notice, Record};
+use crate::record::{
+    MemberId, Notice, Record, {self},
+};
 use crate::scenario::{Ordering, Scenario, Stack};
 use anyhow::Result;
 use load::Load;
@@ -173,7 +175,9 @@ async fn read(mut events: Events, log: Rc<Log>, delay: Rc<Cell<Duration>>) {
                 members: member_ids(view.members()),
                 subgroups: view.subgroups().iter().map(View::members).map(member_ids).collect(),
             }),
-            Event::TailUnknown { of } => Record::Notice(Notice::TailUnknown(member_ids(&of))),
+            Event::FlushIncomplete { of } => {
+                Record::Notice(Notice::FlushIncomplete(member_ids(&of)))
+            }
             Event::NotSynchronous { .. } => Record::Notice(Notice::NotSynchronous),
             Event::Rejoining { .. } => Record::Notice(Notice::Rejoining),
             _ => continue,

@@ -6,7 +6,7 @@ use super::member::{await_members, builder};
 use super::process::{orders, tell};
 use crate::args::{BenchMemberArgs, Level};
 use bytes::{Bytes, BytesMut};
-use rgroups::{Address, Channel, Event, Events, Message, Sync, SyncLevel};
+use rgroups::{AckOptions, Address, Channel, Event, Events, Message, SyncLevel};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -93,7 +93,7 @@ async fn call(
             round_trips(calls.count, to, &first(ASKS), timeout, ch, events).await?
         }
         Some(level) => {
-            let sync = Sync { level, timeout: Some(timeout), to: None };
+            let sync = AckOptions { level, timeout: Some(timeout), to: None };
             let sending = synchronous(calls.count, first(TELLS), sync, members.len(), ch.clone());
             // What this member multicasts comes to itself too, and is acknowledged when it is taken.
             consume_until_done(sending, events).await?
@@ -150,7 +150,7 @@ async fn round_trips(
 async fn synchronous(
     count: u64,
     message: Bytes,
-    sync: Sync,
+    sync: AckOptions,
     members: usize,
     ch: Channel,
 ) -> Result<Latencies, String> {

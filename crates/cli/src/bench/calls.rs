@@ -1,10 +1,14 @@
 //! The parent of `rtt` and `rsvp`.
 
-use super::beside::{self, Named};
+use super::beside::{
+    Named, {self},
+};
 use super::java;
 use super::load::{Calls, Figures, Order, Report};
 use super::result::{median, percentiles};
-use super::team::{self, Team};
+use super::team::{
+    Team, {self},
+};
 use crate::args::{CallArgs, Level, Peer};
 use crate::failure::Failure;
 use crate::output;

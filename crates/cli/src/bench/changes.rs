@@ -3,7 +3,9 @@
 use super::beside;
 use super::load::{Report, clock};
 use super::result::median;
-use super::team::{self, READY_WITHIN, Team};
+use super::team::{
+    READY_WITHIN, Team, {self},
+};
 use crate::args::{ChangeArgs, Peer};
 use crate::failure::Failure;
 use crate::output;

@@ -7,7 +7,9 @@ use super::machine;
 use super::process::tell;
 use crate::args::{BenchMemberArgs, Transport};
 use socket2::{Domain, Socket, Type};
-use std::io::{self, BufRead, Read, Write};
+use std::io::{
+    BufRead, Read, Write, {self},
+};
 use std::iter::{empty, once};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -9,7 +9,9 @@ use super::load::{Figures, HEAD, Intake, Order, Report, Round, stamp, stamp_last
 use super::machine;
 use super::process::tell;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use std::io::{self, BufRead};
+use std::io::{
+    BufRead, {self},
+};
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};

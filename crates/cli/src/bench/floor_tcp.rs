@@ -1,9 +1,13 @@
 //! The floor over TCP: a connection for each pair, one call to write for each batch and receiver. A
 //! batch is sent when the one before has left to everybody.
 
-use super::floor::{self, BATCH, Bare, Take, split};
+use super::floor::{
+    BATCH, Bare, Take, split, {self},
+};
 use crate::args::BenchMemberArgs;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{
+    ErrorKind, Read, Write, {self},
+};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 /// Runs the process until its parent goes.

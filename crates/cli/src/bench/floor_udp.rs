@@ -1,10 +1,14 @@
 //! The floor over UDP: a multicast datagram for each batch. Receivers tell the sender now and then how
 //! much they have taken, so that no socket overflows.
 
-use super::floor::{self, BATCH, Bare, FRAME, Take, split};
+use super::floor::{
+    BATCH, Bare, FRAME, Take, split, {self},
+};
 use crate::args::BenchMemberArgs;
 use socket2::{Domain, Protocol, Socket, Type};
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 
 /// What is asked of the system for a receiving socket.

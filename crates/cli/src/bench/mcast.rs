@@ -1,10 +1,11 @@
 //! The parent of `mcast`: begins rounds, and puts the figures together.
 
-use super::java;
 use super::load::{Figures, Order, Report, Round};
-use super::machine;
 use super::result::{Measured, Outcome};
-use super::team::{self, Team};
+use super::team::{
+    Team, {self},
+};
+use super::{java, machine};
 use crate::args::{McastArgs, MulticastOrder, Peer, TeamArgs, Transport};
 use crate::failure::Failure;
 use crate::output;

@@ -1,6 +1,8 @@
 //! From the figures of processes to a result.
 
-use super::beside::{self, Named};
+use super::beside::{
+    Named, {self},
+};
 use super::load::{Figures, histogram};
 use crate::args::McastArgs;
 use serde_json::{Value, json};

@@ -1,11 +1,14 @@
 //! The parent of `rpc`.
 
-use super::beside::{self, Named};
-use super::java;
+use super::beside::{
+    Named, {self},
+};
 use super::load::{Figures, Mix, Order, Report};
-use super::machine;
 use super::result::{median, percentiles};
-use super::team::{self, Team};
+use super::team::{
+    Team, {self},
+};
+use super::{java, machine};
 use crate::args::{Peer, RpcArgs};
 use crate::failure::Failure;
 use crate::output;

@@ -4,7 +4,9 @@
 //! again at the next segment that begins with a frame. The bytes in between are counted.
 
 use super::network::{Ends, Segment};
-use super::speech::{self, Said};
+use super::speech::{
+    Said, {self},
+};
 use bytes::{Bytes, BytesMut};
 use rgroups_wire::tcp::{COOKIE, StreamDecoder, StreamItem};
 use std::collections::HashMap;

@@ -88,12 +88,12 @@ impl Printer {
                     self.stderr.push_line(&format!("** view {}", output::view(ch, view)));
                 }
             }
-            Event::Primary { view, primacy } if self.json => {
-                let fields = output::primacy_json(*view, *primacy);
+            Event::Primary { view, primary_status } if self.json => {
+                let fields = output::primacy_json(*view, *primary_status);
                 self.stdout.push_line(&output::object_line("primary", fields));
             }
-            Event::Primary { primacy, .. } => {
-                self.stderr.push_line(&format!("** primary: {primacy}"));
+            Event::Primary { primary_status, .. } => {
+                self.stderr.push_line(&format!("** primary: {primary_status}"));
             }
             _ => {}
         }

@@ -5,7 +5,9 @@ use super::recipients::{Answer, Recipients, Status};
 use crate::args::SendArgs;
 use crate::failure::Failure;
 use crate::{confirmation, members, output};
-use rgroups::{Address, Channel, Message, SendError, Sync, SyncLevel, SyncOutcome, View, Views};
+use rgroups::{
+    AckOptions, Address, Channel, Message, SendError, SyncLevel, SyncOutcome, View, Views,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -184,7 +186,8 @@ impl Task {
 
     fn spawn(&mut self, request: Message, covers: Option<u64>) {
         let ch = self.ch.clone();
-        let sync = Sync { level: SyncLevel::OnDeliver, timeout: Some(self.timeout), to: None };
+        let sync =
+            AckOptions { level: SyncLevel::OnDeliver, timeout: Some(self.timeout), to: None };
         self.pending.spawn(async move { (covers, ch.send_and_wait(request, sync).await) });
     }
 

@@ -1,7 +1,9 @@
 //! `sim replay`.
 
 use super::{Failure, output, report};
-use rgroups_sim::swarm::{self, Configuration, Generator, Selection, Tasks};
+use rgroups_sim::swarm::{
+    Configuration, Generator, Selection, Tasks, {self},
+};
 use serde_json::json;
 use std::path::Path;
 

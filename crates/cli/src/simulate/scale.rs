@@ -1,7 +1,9 @@
 //! `sim scale`: tables for people (and documents), or objects.
 
 use super::output;
-use rgroups_sim::scale::{self, Measured, Medium};
+use rgroups_sim::scale::{
+    Measured, Medium, {self},
+};
 use serde_json::{Value, json};
 
 /// Exit code 6: a group did not come together.

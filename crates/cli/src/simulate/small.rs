@@ -1,7 +1,9 @@
 //! `sim shrink`.
 
 use super::{Failure, output};
-use rgroups_sim::swarm::{self, Task};
+use rgroups_sim::swarm::{
+    Task, {self},
+};
 use serde_json::json;
 use std::time::Duration;
 

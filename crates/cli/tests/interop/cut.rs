@@ -2,7 +2,7 @@
 
 use rgroups::Address;
 use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::protocol::{Interests, Protocol, Spec, Traffic};
+use rgroups::core::stack::protocol::{Interests, Protocol, Spec, Traffic};
 use rgroups::core::{Batch, Cx, Uuid};
 use std::sync::{Arc, Mutex, PoisonError};
 

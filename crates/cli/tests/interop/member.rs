@@ -315,7 +315,7 @@ impl Member {
                         }
                     });
                 }
-                Some(Event::TailUnknown { of, .. }) => {
+                Some(Event::FlushIncomplete { of, .. }) => {
                     let book = self.book();
                     for (name, _) in book.known.iter().filter(|(_, m)| of.contains(m)) {
                         say(&format!("tail unknown {name}"));

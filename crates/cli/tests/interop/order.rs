@@ -29,7 +29,7 @@ fn one_order_in_a_mixed_group_whose_sequencer_is_killed() {
          messages of each, the sequencer is killed (SIGKILL), and the survivors send 300 more. No survivor \
          delivers a message twice or out of its sender's order, and the Rust survivors deliver in one order. \
          A Java survivor may order differently only the messages that were in flight during the failover, \
-         and only if every Rust survivor reported `TailUnknown` for the sequencer before the new view. \
+         and only if every Rust survivor reported `FlushIncomplete` for the sequencer before the new view. \
          A Rust survivor may lack a survivor's message only after that event, and only if Java members \
          alone received it. The last columns count missing messages and pairs of survivors whose orders differ.\n",
     );
@@ -217,7 +217,7 @@ fn assert_failover_orders(members: &[Peer], at_rust: [&str; 2], at_java: [&str; 
     }
 }
 
-/// Whether a Rust member reported `TailUnknown` for the sequencer before the view without it.
+/// Whether a Rust member reported `FlushIncomplete` for the sequencer before the view without it.
 fn reported_unknown_tail(m: &Peer, sequencer: &str) -> bool {
     let event = format!("tail unknown {sequencer}");
     m.lines().iter().take_while(|l| !l.starts_with("view 4 ")).any(|l| *l == event)

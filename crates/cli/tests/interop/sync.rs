@@ -2,7 +2,7 @@
 
 use crate::peer::Peer;
 use crate::world::World;
-use rgroups::{Config, Flags, Message, Sync, SyncEnd, SyncLevel, blocking};
+use rgroups::{AckOptions, Config, Flags, Message, SyncEnd, SyncLevel, blocking};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ fn ours_with(config: Config, world: &World, java: &Peer) -> blocking::Channel {
 }
 
 fn wait(channel: &blocking::Channel, level: SyncLevel, seconds: u32) -> rgroups::SyncOutcome {
-    let sync = Sync { level, timeout: Some(SECOND * seconds), to: None };
+    let sync = AckOptions { level, timeout: Some(SECOND * seconds), to: None };
     channel.send_and_wait(Message::multicast("sure"), sync).expect("the channel is open")
 }
 
@@ -112,7 +112,7 @@ fn stability_stands_in_for_a_java_member_without_rsvp() {
     let flushed = channel.flush(Some(SECOND * 60)).expect("the channel is open");
     assert_eq!((flushed.end, flushed.by_stability), (SyncEnd::Complete, vec![java_member]));
     let to_java = Message::unicast(java_member, "you");
-    let sync = Sync { level: SyncLevel::OnContiguous, timeout: Some(SECOND * 30), to: None };
+    let sync = AckOptions { level: SyncLevel::OnContiguous, timeout: Some(SECOND * 30), to: None };
     let outcome = channel.send_and_wait(to_java, sync).expect("the channel is open");
     assert_eq!((outcome.end, outcome.by_stability), (SyncEnd::Complete, vec![java_member]));
 }
@@ -125,7 +125,7 @@ fn a_java_member_ignores_stream_positions_under_total_order() {
     java.hears("^joined");
     let channel = ours_with(Config::udp().with_total_order().expect("valid"), &world, &java);
     for (text, flags) in [("unordered", Flags::OOB), ("ordered", Flags::empty())] {
-        let sync = Sync { timeout: Some(SECOND * 30), ..Sync::default() };
+        let sync = AckOptions { timeout: Some(SECOND * 30), ..AckOptions::default() };
         let outcome = channel.send_and_wait(Message::multicast(text).with_flags(flags), sync);
         assert!(outcome.expect("the channel is open").is_success());
         java.hears(&format!("^multicast R {text}"));

@@ -3,9 +3,9 @@
 
 use crate::s2::lone::{Lone, tagged, view_of};
 use crate::s2::{SECOND, cast, gauge, group, id, is_whole, reporting_after};
-use rgroups::core::attributes::ByteSize;
-use rgroups::core::event::{Answer, StabilityGauge, WindowKind};
 use rgroups::core::protocols::stable::StableConfig;
+use rgroups::core::stack::event::{Answer, StabilityGauge, WindowKind};
+use rgroups::core::types::attributes::ByteSize;
 use rgroups::core::wire::header::{Header, StableKind};
 use rgroups::core::wire::{Message, ProtId};
 use rgroups::core::{Duration, Query};

@@ -3,7 +3,7 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Duration, Rng};
 use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::oracle::tails;
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
@@ -89,8 +89,7 @@ impl Run {
     /// How many messages of the tail the application of `name` was given.
     fn delivered(&self, name: &str) -> usize {
         let life = self.cluster.life(name).expect("it survives");
-        let of_the_tail =
-            |w: &What| matches!(w, What::Delivered { message, .. } if self.tail.contains(message));
+        let of_the_tail = |w: &EventKind| matches!(w, EventKind::Delivered { message, .. } if self.tail.contains(message));
         self.cluster.history().facts_of(life).filter(|(_, f)| of_the_tail(&f.what)).count()
     }
 

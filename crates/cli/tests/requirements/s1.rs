@@ -1,12 +1,13 @@
 //! S1: a sender that waits until others have what it sent.
 
 use crate::world::*;
-use rgroups_core::app::{Sync, SyncEnd};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::stack::app;
+use rgroups_core::stack::app::{AckOptions, SyncEnd};
 use rgroups_core::wire::{Body, Flags, Message};
-use rgroups_core::{Command, OpId, SendRefusal, SendResult, SyncLevel, Time, Trace, app};
+use rgroups_core::{Command, OpId, OpResult, SendRefusal, SyncLevel, Time, Trace};
 use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing};
 
@@ -23,8 +24,8 @@ crate::tests![
     each_call_has_its_own_timeout => "S1-10", "S4-8", "S4-9";
 ];
 
-fn for_ever(level: SyncLevel) -> Sync {
-    Sync { timeout: None, ..sync(level) }
+fn for_ever(level: SyncLevel) -> AckOptions {
+    AckOptions { timeout: None, ..sync(level) }
 }
 
 /// What Java's flag RSVP is, on a message without a request of its own, with the level and the
@@ -35,7 +36,7 @@ fn the_flag_is_seen_by_receivers_and_changes_nothing_else() {
     let flagged = Message::multicast(Body::bytes("flagged")).with_flags(Flags::RSVP);
     for (op, message) in [(1, flagged), (2, Message::multicast(Body::bytes("plain")))] {
         let (op, try_only) = (Some(OpId(1_000_000 + op)), false);
-        let send = app::Send { op, message, try_only, deadline: None, sync: None };
+        let send = app::SendRequest { op, message, try_only, deadline: None, sync: None };
         c.command("A", Command::Send(send));
     }
     c.run_for(SECOND);
@@ -43,12 +44,12 @@ fn the_flag_is_seen_by_receivers_and_changes_nothing_else() {
         let id = MessageId(1_000_000 + op);
         ended(c, id).map(|(_, _, result)| result.clone())
     };
-    assert_eq!(result(&c, 2), Some(SendResult::Sent), "no flag, no wait");
+    assert_eq!(result(&c, 2), Some(OpResult::Sent), "no flag, no wait");
     assert_eq!(result(&c, 1), None, "it waits for the application of B");
     assert_eq!(gauge(&c, "A", "RSVP", "pending_rsvp_requests"), 1);
     busy(&mut c, "B", false);
     c.run_for(SECOND);
-    let Some(SendResult::Synced(o)) = result(&c, 1) else { panic!("it has ended") };
+    let Some(OpResult::Synced(o)) = result(&c, 1) else { panic!("it has ended") };
     assert_eq!((o.end, o.acknowledged.len()), (SyncEnd::Complete, 2));
 }
 
@@ -80,12 +81,12 @@ fn unasked_repeats(c: &Cluster, number: i64) -> usize {
     let mut repeats = 0;
     for f in &h.facts {
         match &f.what {
-            What::Trace(Trace::RsvpAcked { by, .. }) if f.life == a => acknowledged.push(*by),
-            What::Trace(Trace::XmitRequested { range: (first, last), .. }) => {
+            EventKind::Trace(Trace::RsvpAcked { by, .. }) if f.life == a => acknowledged.push(*by),
+            EventKind::Trace(Trace::XmitRequested { range: (first, last), .. }) => {
                 let covers = (*first..=*last).contains(&number);
                 asked.extend(f.life.filter(|_| covers).map(|life| (h.id(life), f.at)));
             }
-            What::Trace(Trace::Retransmitted { to: Some(to), seqno, .. })
+            EventKind::Trace(Trace::Retransmitted { to: Some(to), seqno, .. })
                 if f.life == a && *seqno == number =>
             {
                 let lately = |(m, at): &(_, Time)| m == to && f.at.since(*at) < SECOND;
@@ -119,13 +120,13 @@ fn a_message_that_was_never_admitted_is_not_sent() {
         cast(&mut c, "A", 1000);
     }
     c.run_for(SECOND);
-    let s = Sync { timeout: Some(SECOND * 3), ..sync(SyncLevel::OnDeliver) };
+    let s = AckOptions { timeout: Some(SECOND * 3), ..sync(SyncLevel::OnDeliver) };
     let how = Outgoing { sync: Some(s), ..Outgoing::new(None, 1000) };
     let m = send(&mut c, "A", &how);
     let took = wait(&mut c, m, SECOND * 6);
     assert!(took >= SECOND * 3 && took <= SECOND * 3 + MS * 5, "{took:?}");
     let result = ended(&c, m).expect("it has").2;
-    let SendResult::Refused(SendRefusal::NotSent { by }) = result else { panic!("{result:?}") };
+    let OpResult::Refused(SendRefusal::NotSent { by }) = result else { panic!("{result:?}") };
     assert_eq!(c.history().name_of(by[0]), "B");
     busy(&mut c, "B", false);
     c.run_for(SECOND * 10);
@@ -142,7 +143,7 @@ fn a_crash_ends_the_wait_with_the_view_that_shows_it() {
     let (_, at, _) = ended(&c, m).expect("it has");
     let a = c.life("A");
     let smaller = |f: &&rgroups_sim::history::Fact| {
-        f.life == a && matches!(&f.what, What::View(v) if v.members.len() == 2)
+        f.life == a && matches!(&f.what, EventKind::View(v) if v.members.len() == 2)
     };
     let mut views = c.history().facts.iter().filter(smaller).map(|f| f.at);
     assert_eq!(views.next_back(), Some(at), "with the view, not with a timeout");
@@ -164,7 +165,7 @@ fn suspicion_alone_ends_nothing() {
         Action::Drop,
         None,
     ));
-    let accused = |c: &Cluster| moment(c, |w| matches!(w, What::Trace(Trace::Accused { .. })));
+    let accused = |c: &Cluster| moment(c, |w| matches!(w, EventKind::Trace(Trace::Accused { .. })));
     assert!(c.run_until(SECOND * 120, |c| accused(c).is_some()), "C is suspected");
     c.run_for(SECOND * 20);
     assert_eq!(c.view("A").expect("a view").members.len(), 3, "and cleared");
@@ -209,7 +210,7 @@ fn ids_in_use_stay_below_half_of_the_space() {
     for n in 0..total {
         let message = Message::multicast(Body::bytes("x")).with_flags(Flags::RSVP_NB);
         let op = Some(OpId(10_000_000 + n));
-        let send = app::Send { op, message, try_only: false, deadline: None, sync: None };
+        let send = app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
         c.command("A", Command::Send(send));
         if n % 1000 == 0 {
             c.run_for(MS * 10);
@@ -218,17 +219,17 @@ fn ids_in_use_stay_below_half_of_the_space() {
     c.run_for(SECOND);
     let pending = gauge(&c, "A", "RSVP", "pending_rsvp_requests");
     assert_eq!(pending, 0x2000, "half of 14 bits");
-    assert_eq!(gauge(&c, "A", "ENTRY", "waiting_messages"), total - 0x2000);
+    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), total - 0x2000);
     busy(&mut c, "B", false);
     let done = |c: &Cluster| gauge(c, "A", "RSVP", "pending_rsvp_requests") == 0;
     assert!(c.run_until(SECOND * 60, done));
-    assert_eq!(gauge(&c, "A", "ENTRY", "waiting_messages"), 0);
+    assert_eq!(gauge(&c, "A", "ADMISSION", "waiting_messages"), 0);
 }
 
 fn each_call_has_its_own_timeout() {
     let mut c = group(3, 29);
     c.freeze("C");
-    let s = |t| Sync { timeout: Some(t), ..sync(SyncLevel::OnReceive) };
+    let s = |t| AckOptions { timeout: Some(t), ..sync(SyncLevel::OnReceive) };
     let short = send(&mut c, "A", &waiting(s(MS * 200)));
     let long = send(&mut c, "A", &waiting(s(SECOND * 10)));
     let took = wait(&mut c, short, SECOND);

@@ -1,8 +1,8 @@
 //! S1-1: everybody has everything of everybody, and what that costs.
 
 use crate::world::*;
-use rgroups_core::app::{SyncEnd, SyncOutcome};
-use rgroups_core::{Command, Duration, OpId, SendResult, SyncLevel};
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel};
 use rgroups_sim::Cluster;
 use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
@@ -22,7 +22,7 @@ fn flush(c: &mut Cluster, who: &str, number: u32, timeout: Option<Duration>) -> 
 
 fn flushed(c: &Cluster, call: MessageId) -> Option<(usize, SyncOutcome)> {
     match ended(c, call)? {
-        (at, _, SendResult::Synced(o)) => Some((at, o.clone())),
+        (at, _, OpResult::Synced(o)) => Some((at, o.clone())),
         (_, _, other) => panic!("{other:?}"),
     }
 }

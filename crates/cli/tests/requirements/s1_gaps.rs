@@ -1,11 +1,11 @@
 //! S1: what was lost in front of a message that somebody waits for; unicasts and subsets.
 
 use crate::world::*;
-use rgroups_core::app::Sync;
 use rgroups_core::plan::StackPlan;
+use rgroups_core::stack::app::AckOptions;
 use rgroups_core::{Duration, SyncLevel, Trace};
 use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::{Cluster, Outgoing};
 
@@ -130,10 +130,10 @@ fn a_gap_in_front_of_an_awaited_message_is_asked_for_within_a_millisecond() {
     // 0.6 ms is the longest round trip on this network, and each end takes its turn. A message that
     // was only overtaken gets a millisecond to arrive.
     assert!(took <= MS * 4, "{took:?}");
-    let sent = moment(&c, |w| matches!(w, What::Sent(id) if *id == m)).expect("it was sent");
+    let sent = moment(&c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("it was sent");
     let asked = moment(
         &c,
-        |w| matches!(w, What::Trace(Trace::XmitRequested { range, .. }) if range.0 == next + 1),
+        |w| matches!(w, EventKind::Trace(Trace::XmitRequested { range, .. }) if range.0 == next + 1),
     );
     assert!(asked.expect("C asks").since(sent) <= MS * 2, "a millisecond, and a round trip");
 }
@@ -175,7 +175,7 @@ fn who_crashes_when_its_send_returns_leaves_no_gap() {
         let next = last_number(&c) + 1;
         lose(&mut c, "D", next + 1, Some(1));
         let mut all: Vec<MessageId> = (0..3).map(|_| cast(&mut c, "A", 100)).collect();
-        let s = Sync { timeout: None, ..sync(SyncLevel::OnContiguous) };
+        let s = AckOptions { timeout: None, ..sync(SyncLevel::OnContiguous) };
         all.push(send(&mut c, "A", &waiting(s)));
         let last = all[3];
         while ended(&c, last).is_none() {
@@ -190,7 +190,7 @@ fn who_crashes_when_its_send_returns_leaves_no_gap() {
 }
 
 fn unicast(to: &str, level: SyncLevel, timeout: Option<Duration>) -> Outgoing {
-    let s = Sync { timeout, ..sync(level) };
+    let s = AckOptions { timeout, ..sync(level) };
     Outgoing { sync: Some(s), ..Outgoing::new(Some(to), 100) }
 }
 
@@ -243,7 +243,7 @@ fn a_subset_waits_for_nobody_else() {
     c.freeze("C");
     let id = |c: &Cluster, who: &str| c.history().id(c.life(who).expect("it runs"));
     let to = Some(vec![id(&c, "B"), id(&c, "D")]);
-    let m = send(&mut c, "A", &waiting(Sync { to, ..sync(SyncLevel::OnDeliver) }));
+    let m = send(&mut c, "A", &waiting(AckOptions { to, ..sync(SyncLevel::OnDeliver) }));
     assert!(complete(&mut c, m, SECOND) <= ROUND_TRIP);
     c.resume("C");
     c.run_for(SECOND * 5);

@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use rgroups_core::SyncLevel;
-use rgroups_core::app::{Sync, SyncEnd};
+use rgroups_core::stack::app::{AckOptions, SyncEnd};
 use rgroups_sim::Outgoing;
 use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
@@ -32,8 +32,11 @@ fn a_wait_ends_with_all_acknowledged() {
 fn a_wait_ends_at_its_timeout_and_names_who_is_missing() {
     let mut c = group(3, 2);
     c.freeze("C");
-    let m =
-        send(&mut c, "A", &waiting(Sync { timeout: Some(SECOND), ..sync(SyncLevel::OnReceive) }));
+    let m = send(
+        &mut c,
+        "A",
+        &waiting(AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnReceive) }),
+    );
     let took = wait(&mut c, m, SECOND * 2);
     assert!(took >= SECOND && took <= SECOND + MS * 5, "{took:?}");
     let o = outcome(&c, m).expect("it has ended");
@@ -44,7 +47,7 @@ fn a_wait_ends_at_its_timeout_and_names_who_is_missing() {
 fn a_wait_ends_when_the_channel_is_closed() {
     let mut c = group(3, 3);
     c.freeze("C");
-    let m = send(&mut c, "A", &waiting(Sync { timeout: None, ..sync(SyncLevel::OnReceive) }));
+    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }));
     c.run_for(SECOND);
     c.leave("A");
     wait(&mut c, m, SECOND * 20);
@@ -55,7 +58,7 @@ fn a_wait_ends_when_the_channel_is_closed() {
 fn a_wait_ends_when_the_last_missing_member_leaves() {
     let mut c = group(3, 4);
     c.power_off("C");
-    let m = send(&mut c, "A", &waiting(Sync { timeout: None, ..sync(SyncLevel::OnReceive) }));
+    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnReceive) }));
     complete(&mut c, m, SECOND * 120);
     let o = outcome(&c, m).expect("it has ended");
     assert_eq!((o.acknowledged.len(), o.left.len()), (2, 1));
@@ -78,7 +81,7 @@ fn at_return_everybody_has_everything_below() {
         let oob = seed % 2 == 0;
         // Now and then one that FRAG2 cuts.
         let size = if seed % 7 == 0 { 150_000 } else { 100 };
-        let s = Sync { timeout: None, ..sync(level) };
+        let s = AckOptions { timeout: None, ..sync(level) };
         let how = Outgoing { oob, sync: Some(s), ..Outgoing::new(unicast, size) };
         let last = send(&mut c, "A", &how);
         complete(&mut c, last, SECOND * 60);
@@ -195,7 +198,7 @@ fn a_callback_that_failed_is_reported_as_such() {
 fn a_wait_without_timeout_outlasts_an_hour() {
     let mut c = group_of(2, 10, without_failure_detection());
     c.freeze("B");
-    let m = send(&mut c, "A", &waiting(Sync { timeout: None, ..sync(SyncLevel::OnDeliver) }));
+    let m = send(&mut c, "A", &waiting(AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) }));
     c.run_for(SECOND * 3600);
     assert!(ended(&c, m).is_none());
     c.resume("B");

@@ -1,11 +1,11 @@
 //! Groups in virtual time, and what became of synchronous sends in them.
 
-use rgroups_core::app::{Sync, SyncEnd, SyncOutcome};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Duration, SendResult, SyncLevel, Time};
+use rgroups_core::stack::app::{AckOptions, SyncEnd, SyncOutcome};
+use rgroups_core::{Duration, OpResult, SyncLevel, Time};
 use rgroups_sim::cluster::Appetite;
 use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{MessageId, What};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
@@ -44,8 +44,8 @@ pub(crate) fn group(n: usize, seed: u64) -> Cluster {
 }
 
 /// Waits at this level, for 10 s.
-pub(crate) fn sync(level: SyncLevel) -> Sync {
-    Sync { level, timeout: Some(SECOND * 10), to: None }
+pub(crate) fn sync(level: SyncLevel) -> AckOptions {
+    AckOptions { level, timeout: Some(SECOND * 10), to: None }
 }
 
 /// Sends `size` bytes to all without waiting.
@@ -59,14 +59,14 @@ pub(crate) fn send(c: &mut Cluster, from: &str, how: &Outgoing) -> MessageId {
 }
 
 /// An ordered multicast of 100 bytes that waits.
-pub(crate) fn waiting(s: Sync) -> Outgoing {
+pub(crate) fn waiting(s: AckOptions) -> Outgoing {
     Outgoing { sync: Some(s), ..Outgoing::new(None, 100) }
 }
 
 /// When the call of `m` ended, and how; and how many facts were before.
-pub(crate) fn ended(c: &Cluster, m: MessageId) -> Option<(usize, Time, &SendResult)> {
+pub(crate) fn ended(c: &Cluster, m: MessageId) -> Option<(usize, Time, &OpResult)> {
     c.history().facts.iter().enumerate().find_map(|(i, f)| match &f.what {
-        What::Resolved(id, result) if *id == m => Some((i, f.at, result)),
+        EventKind::Resolved(id, result) if *id == m => Some((i, f.at, result)),
         _ => None,
     })
 }
@@ -74,14 +74,14 @@ pub(crate) fn ended(c: &Cluster, m: MessageId) -> Option<(usize, Time, &SendResu
 /// How the wait for `m` ended, if it did.
 pub(crate) fn outcome(c: &Cluster, m: MessageId) -> Option<&SyncOutcome> {
     match ended(c, m)?.2 {
-        SendResult::Synced(o) => Some(o),
+        OpResult::Synced(o) => Some(o),
         _ => None,
     }
 }
 
 /// Runs until the wait for `m` ends; after how long.
 pub(crate) fn wait(c: &mut Cluster, m: MessageId, limit: Duration) -> Duration {
-    let sent = moment(c, |w| matches!(w, What::Sent(id) if *id == m)).expect("it was sent");
+    let sent = moment(c, |w| matches!(w, EventKind::Sent(id) if *id == m)).expect("it was sent");
     assert!(c.run_until(limit, |c| ended(c, m).is_some()), "the wait has not ended");
     ended(c, m).expect("it has").1.since(sent)
 }
@@ -95,7 +95,7 @@ pub(crate) fn complete(c: &mut Cluster, m: MessageId, limit: Duration) -> Durati
 }
 
 /// The first moment at which this happened.
-pub(crate) fn moment(c: &Cluster, what: impl Fn(&What) -> bool) -> Option<Time> {
+pub(crate) fn moment(c: &Cluster, what: impl Fn(&EventKind) -> bool) -> Option<Time> {
     c.history().facts.iter().find(|f| what(&f.what)).map(|f| f.at)
 }
 
@@ -103,14 +103,15 @@ pub(crate) fn moment(c: &Cluster, what: impl Fn(&What) -> bool) -> Option<Time> 
 pub(crate) fn delivered_at(c: &Cluster, who: &str, m: MessageId) -> Option<usize> {
     let life = c.life(who)?;
     c.history().facts.iter().position(|f| {
-        f.life == Some(life) && matches!(&f.what, What::Delivered { message, .. } if *message == m)
+        f.life == Some(life)
+            && matches!(&f.what, EventKind::Delivered { message, .. } if *message == m)
     })
 }
 
 /// Where in the history the application of `who` was done with `m`, if it was.
 pub(crate) fn taken_at(c: &Cluster, who: &str, m: MessageId) -> Option<usize> {
     let life = c.life(who)?;
-    let taken = |w: &What| matches!(w, What::Taken(id) if *id == m);
+    let taken = |w: &EventKind| matches!(w, EventKind::Taken(id) if *id == m);
     c.history().facts.iter().position(|f| f.life == Some(life) && taken(&f.what))
 }
 

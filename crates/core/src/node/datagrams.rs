@@ -3,8 +3,8 @@
 use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
 use super::{Cast, RawOp};
-use crate::net::{NetEvent, Route, without_scope};
-use crate::wire::{Frame, Message, RowStart, mping};
+use crate::stack::net::{NetEvent, Route, without_scope};
+use crate::wire::{Frame, Message, RunStart, mping};
 use crate::{DropReason, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -67,8 +67,8 @@ pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
 
 /// A packet, or the fact that the bytes are none.
 pub(super) fn decode(bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
-    if let Some((start, payloads)) = RowStart::decode(&bytes) {
-        return NetEvent::Row { start, payloads, from };
+    if let Some((start, payloads)) = RunStart::decode(&bytes) {
+        return NetEvent::Run { start, payloads, from };
     }
     match Frame::decode(bytes) {
         Ok(frame) => NetEvent::Frame { frame, from },

@@ -1,6 +1,6 @@
 //! From a frame of messages to bytes, in a buffer that is used again.
 
-use crate::net::{OutFrame, OutRow, Route};
+use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;
 use crate::wire::{Address, FrameWriter};
 use bytes::{Bytes, BytesMut};
@@ -9,14 +9,14 @@ use bytes::{Bytes, BytesMut};
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Packet<'a> {
     Frame(&'a OutFrame),
-    Row(&'a OutRow),
+    Run(&'a OutRun),
 }
 
 impl<'a> Packet<'a> {
     pub(super) fn route(self) -> &'a Route {
         match self {
             Packet::Frame(f) => &f.route,
-            Packet::Row(r) => &r.route,
+            Packet::Run(r) => &r.route,
         }
     }
 
@@ -24,7 +24,7 @@ impl<'a> Packet<'a> {
     fn estimate(self) -> usize {
         let payloads: usize = match self {
             Packet::Frame(f) => f.messages.iter().map(|m| PER_MESSAGE + payload_of(m)).sum(),
-            Packet::Row(r) => {
+            Packet::Run(r) => {
                 let each = r.start.listed_len(i64::MAX, &[]) + size_of::<i64>();
                 r.payloads.iter().map(|p| each + p.len()).sum()
             }
@@ -79,7 +79,7 @@ impl FrameBuffer {
     fn encode(&mut self, packet: Packet<'_>) {
         let frame = match packet {
             Packet::Frame(frame) => frame,
-            Packet::Row(row) => return row.start.encode(&row.payloads, &mut self.chunk),
+            Packet::Run(row) => return row.start.encode(&row.payloads, &mut self.chunk),
         };
         let src = Address::Uuid(frame.src);
         let writer = FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster);

@@ -1,7 +1,7 @@
 //! One stream connection: its phase, its decoder, and what is on its way on it.
 
 use super::out::Out;
-use crate::net::ConnId;
+use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
 use crate::{DropReason, Time};
 use alloc::collections::VecDeque;

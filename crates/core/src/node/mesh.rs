@@ -7,7 +7,7 @@ use super::links::Links;
 use super::out::Out;
 use super::{Port, RawEvent};
 use crate::Time;
-use crate::net::{NetEvent, Route};
+use crate::stack::net::{NetEvent, Route};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -75,7 +75,9 @@ fn meaning(ev: LinkEvent) -> Option<NetEvent> {
     match ev {
         LinkEvent::Frame { peer, bytes } => Some(decode(bytes, Some(peer))),
         LinkEvent::Garbage { from, error } => Some(NetEvent::Undecodable { error, from }),
-        LinkEvent::Down { peer, why: Down::Refused } => Some(NetEvent::NobodyAt(Some(peer))),
+        LinkEvent::Down { peer, why: Down::Refused } => {
+            Some(NetEvent::ConnectionRefused(Some(peer)))
+        }
         LinkEvent::Up { .. } | LinkEvent::Down { .. } => None,
     }
 }

@@ -6,30 +6,22 @@
 mod datagrams;
 mod frames;
 mod from_plan;
-#[cfg(test)]
-mod limits_tests;
 mod link;
 mod links;
 mod mesh;
-#[cfg(test)]
-mod mesh_tests;
 mod monitor;
 mod out;
 mod peer;
 #[cfg(test)]
 pub(crate) mod pipe;
-#[cfg(test)]
-mod plan_tests;
 pub mod raw;
 mod room;
-#[cfg(test)]
-mod row_tests;
 
 pub use link::LinkConfig;
 pub use raw::{Bound, Cast, Closing, Port, RawEvent, RawOp, TransportKind};
 
-use crate::app;
-use crate::net::{NetEvent, NetOp};
+use crate::stack::app;
+use crate::stack::net::{NetEvent, NetOp};
 use crate::{AppEvent, Command, Env, Protocol, Stack, Time, Trace, Uuid};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -114,13 +106,13 @@ impl Node {
     }
 
     /// Requests of the application to send these messages ([`Stack::submit_sends`]).
-    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::Send>) {
+    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::SendRequest>) {
         self.stack.submit_sends(now, sends);
     }
 
-    /// Multicasts with these payloads and nothing else ([`Stack::submit_row`]).
-    pub fn submit_row(&mut self, now: Time, payloads: Vec<Bytes>) {
-        self.stack.submit_row(now, payloads);
+    /// Multicasts with these payloads and nothing else ([`Stack::submit_run`]).
+    pub fn submit_run(&mut self, now: Time, payloads: Vec<Bytes>) {
+        self.stack.submit_run(now, payloads);
     }
 
     /// Something happened on the network.
@@ -141,7 +133,7 @@ impl Node {
                 }
                 return;
             }
-            RawEvent::NobodyThere => return stack.receive(now, NetEvent::NobodyAt(None)),
+            RawEvent::NoHubPeers => return stack.receive(now, NetEvent::ConnectionRefused(None)),
             RawEvent::Accepted { conn, port, .. } => (*conn, Some(*port)),
             RawEvent::Connected { conn }
             | RawEvent::ConnectFailed { conn, .. }
@@ -207,11 +199,11 @@ impl Node {
     fn perform(&mut self, now: Time, op: NetOp) {
         let out = &mut self.out;
         match (op, &mut self.edge, &mut self.monitor) {
-            (NetOp::Frame(_) | NetOp::Row(_) | NetOp::Discovery(_), _, _) if self.finished => {}
+            (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
             (NetOp::Frame(f), Edge::Datagrams(edge), _) => edge.send(now, Packet::Frame(&f), out),
             (NetOp::Frame(f), Edge::Mesh(edge), _) => edge.send(now, Packet::Frame(&f), out),
-            (NetOp::Row(r), Edge::Datagrams(edge), _) => edge.send(now, Packet::Row(&r), out),
-            (NetOp::Row(r), Edge::Mesh(edge), _) => edge.send(now, Packet::Row(&r), out),
+            (NetOp::Run(r), Edge::Datagrams(edge), _) => edge.send(now, Packet::Run(&r), out),
+            (NetOp::Run(r), Edge::Mesh(edge), _) => edge.send(now, Packet::Run(&r), out),
             (NetOp::MonitorConnect { conn, to }, _, Some(m)) => m.connect(now, conn, to, out),
             (NetOp::MonitorSend { conn, header }, _, Some(m)) => m.send(now, conn, header, out),
             (NetOp::MonitorClose { conn }, _, Some(m)) => m.close(now, conn, out),
@@ -311,3 +303,6 @@ impl Node {
         out("EDGE", "connections_open", (mesh + monitor) as u64);
     }
 }
+
+#[cfg(test)]
+mod tests;

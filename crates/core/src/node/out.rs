@@ -1,7 +1,7 @@
 //! What the edge produces: operations for the driver, facts, counters.
 
-use crate::net::ConnId;
 use crate::node::{Closing, RawOp};
+use crate::stack::net::ConnId;
 use crate::{DropReason, Time, Trace};
 use alloc::collections::VecDeque;
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use super::link::{Kept, Link};
 use crate::Time;
-use crate::net::ConnId;
+use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
 use core::net::SocketAddr;
 use core::time::Duration;

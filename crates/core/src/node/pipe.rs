@@ -4,9 +4,11 @@
 use super::{
     Bound, Cast, Closing, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
 };
-use crate::net::{ConnId, NetEvent, NetOp, OutFrame, Route};
-use crate::testkit::{Probe, id};
-use crate::wire::{self, Body, FrameBody};
+use crate::stack::net::{ConnId, NetEvent, NetOp, OutFrame, Route};
+use crate::testing::solo::{Probe, id};
+use crate::wire::{
+    Body, FrameBody, {self},
+};
 use crate::{
     AppEvent, Batch, Command, Cx, Dir, Event, Flow, GroupChange, Interests, Message, Protocol, Rng,
     Spec, Time, Trace, Traffic, Uuid, View,
@@ -92,8 +94,8 @@ impl Protocol for Copper {
                 cx.drop_from_peer(crate::DropReason::Undecodable, None);
             }
             // Nobody here sends rows.
-            NetEvent::Row { .. }
-            | NetEvent::NobodyAt(_)
+            NetEvent::Run { .. }
+            | NetEvent::ConnectionRefused(_)
             | NetEvent::Discovery(_)
             | NetEvent::MonitorAccepted { .. }
             | NetEvent::MonitorConnected { .. }
@@ -256,8 +258,13 @@ impl Net {
     /// Member `i` sends `payload` to everybody.
     pub(crate) fn multicast(&mut self, i: usize, payload: &'static [u8]) {
         let message = wire::Message::multicast(Body::bytes(payload));
-        let send =
-            crate::app::Send { op: None, message, try_only: false, deadline: None, sync: None };
+        let send = crate::stack::app::SendRequest {
+            op: None,
+            message,
+            try_only: false,
+            deadline: None,
+            sync: None,
+        };
         let now = self.now;
         let node = self.nodes[i].as_mut().expect("the member runs");
         node.submit(now, Command::Send(send));

@@ -1,6 +1,6 @@
 //! Bytes in and out: what a driver must be able to do.
 
-use crate::net::ConnId;
+use crate::stack::net::ConnId;
 use bytes::Bytes;
 use core::net::SocketAddr;
 
@@ -120,7 +120,7 @@ pub enum RawEvent {
         bytes: Bytes,
     },
     /// The last datagram to the group found nobody: no other member is on this hub.
-    NobodyThere,
+    NoHubPeers,
     /// Somebody connected.
     Accepted {
         /// The connection's name (at least [`RawOp::ACCEPTED`]).

@@ -2,22 +2,22 @@
 //! of that, so there must be no reason for one.
 
 use super::Node;
-use crate::event::Room;
 use crate::protocols::sequencer::MOST_WAITING_BYTES;
+use crate::stack::event::SendCapacity;
 use crate::{Answer, Pool, Query, Uuid};
 
 impl Node {
     /// The room of the line to `dest` (`None`: to all): messages that cost its `credit` together may be
     /// submitted without a call. `None`: nothing limits it.
     #[must_use]
-    pub fn room(&self, dest: Option<Uuid>) -> Option<Room> {
+    pub fn room(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
         let stack = self.stack();
-        let mut room = match stack.ask(&Query::Room { dest, oob: false, bytes: 0 }) {
-            Some(Answer::Room(room)) => Some(room),
+        let mut room = match stack.ask(&Query::SendCapacity { dest, oob: false, bytes: 0 }) {
+            Some(Answer::SendCapacity(room)) => Some(room),
             _ => None,
         };
         if stack.ask(&Query::WaitsAbove(dest)).is_some() {
-            return Some(Room { credit: 0, line_open: false, ..room.unwrap_or_default() });
+            return Some(SendCapacity { credit: 0, line_open: false, ..room.unwrap_or_default() });
         }
         if let (None, Some(room)) = (dest, &mut room)
             && self.way_of_ordered().is_some()

@@ -2,11 +2,12 @@
 //! specs; what concerns values is written out here, rule by rule.
 
 use super::{PlanProblem, ProtocolConfig, StackPlan};
-use crate::attributes::{AttrValue, ByteSize};
-use crate::bind_addr::BindAddr;
 use crate::protocols::transport::{TransportConfig, UdpConfig};
-use crate::size::HEADROOM;
-use crate::{Service, Spec, tag};
+use crate::stack::size::HEADROOM;
+use crate::types::attributes::{AttrValue, ByteSize};
+use crate::types::bind_addr::BindAddr;
+use crate::types::capabilities;
+use crate::{Facility, Spec};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,7 +24,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
             problems.push(PlanProblem::NameDiffers { plan: config.name(), spec: spec.name });
         }
     }
-    if !specs.first().is_some_and(|s| s.provides.contains(&Service::Transport)) {
+    if !specs.first().is_some_and(|s| s.provides.contains(&Facility::Transport)) {
         problems.push(PlanProblem::NoTransport);
     }
     // The entry layer comes on top; layers are counted in a byte.
@@ -69,26 +70,26 @@ fn check_pairs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
 }
 
 /// Services that several layers of one stack may offer side by side.
-fn may_share(service: Service) -> bool {
+fn may_share(service: Facility) -> bool {
     match service {
-        Service::FailureDetection | Service::Faults | Service::Discovery => true,
-        Service::Transport
-        | Service::MergeDetection
-        | Service::Verification
-        | Service::ReliableMulticast
-        | Service::ReliableUnicast
-        | Service::Stability
-        | Service::Membership
-        | Service::MulticastCredits
-        | Service::UnicastCredits
-        | Service::Fragmentation
-        | Service::SyncSends
-        | Service::Barrier
-        | Service::StateTransfer
-        | Service::PrimaryViews
-        | Service::TotalOrder
-        | Service::Counters
-        | Service::Locks => false,
+        Facility::FailureDetection | Facility::Faults | Facility::Discovery => true,
+        Facility::Transport
+        | Facility::MergeDetection
+        | Facility::Verification
+        | Facility::ReliableMulticast
+        | Facility::ReliableUnicast
+        | Facility::Stability
+        | Facility::Membership
+        | Facility::MulticastCredits
+        | Facility::UnicastCredits
+        | Facility::Fragmentation
+        | Facility::SyncSends
+        | Facility::Barrier
+        | Facility::StateTransfer
+        | Facility::PrimaryViews
+        | Facility::TotalOrder
+        | Facility::Counters
+        | Facility::Locks => false,
     }
 }
 
@@ -107,7 +108,7 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
                 }
                 let protocol = spec.name;
                 let nowhere = !wrong_side.iter().any(|s| offers(&s));
-                if *need == Service::FailureDetection && nowhere {
+                if *need == Facility::FailureDetection && nowhere {
                     let what = format!("{protocol} has nothing to do: nothing detects failures");
                     problems.push(PlanProblem::Doubtful { what });
                     continue;
@@ -124,12 +125,12 @@ fn check_needs(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
 /// Messages of members outside the view are held by GMS and counted by flow control when they are
 /// passed on (DECISIONS 7); the other way round they would be counted and then held.
 fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(gms) = specs.iter().position(|s| s.provides.contains(&Service::Membership)) else {
+    let Some(gms) = specs.iter().position(|s| s.provides.contains(&Facility::Membership)) else {
         return;
     };
     for s in &specs[..gms] {
-        let credits = [Service::MulticastCredits, Service::UnicastCredits];
-        let already = s.needs_below.contains(&Service::Membership);
+        let credits = [Facility::MulticastCredits, Facility::UnicastCredits];
+        let already = s.needs_below.contains(&Facility::Membership);
         if !already && s.provides.iter().any(|p| credits.contains(p)) {
             let (protocol, other) = (s.name, specs[gms].name);
             problems.push(PlanProblem::WrongOrder { protocol, other, below: true });
@@ -140,15 +141,15 @@ fn check_flow_control_above_membership(specs: &[Spec], problems: &mut Vec<PlanPr
 /// A state must be cut into fragments and wait for credit like any other message; and the barrier is
 /// for those above it.
 fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(at) = specs.iter().position(|s| s.provides.contains(&Service::StateTransfer)) else {
+    let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::StateTransfer)) else {
         return;
     };
     let lower = [
-        Service::Fragmentation,
-        Service::MulticastCredits,
-        Service::UnicastCredits,
-        Service::SyncSends,
-        Service::Barrier,
+        Facility::Fragmentation,
+        Facility::MulticastCredits,
+        Facility::UnicastCredits,
+        Facility::SyncSends,
+        Facility::Barrier,
     ];
     for s in &specs[at..] {
         if s.provides.iter().any(|p| lower.contains(p)) {
@@ -161,17 +162,17 @@ fn check_state_transfer_above(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
 /// Messages wait for credit where they are forwarded and ordered, so flow control is below; what asks
 /// for acknowledgements, cuts messages and keeps states sees those that are ordered.
 fn check_total_order(specs: &[Spec], problems: &mut Vec<PlanProblem>) {
-    let Some(at) = specs.iter().position(|s| s.provides.contains(&Service::TotalOrder)) else {
+    let Some(at) = specs.iter().position(|s| s.provides.contains(&Facility::TotalOrder)) else {
         return;
     };
     let protocol = specs[at].name;
-    let mut misplaced = |side: &[Spec], services: &[Service], below| {
+    let mut misplaced = |side: &[Spec], services: &[Facility], below| {
         for s in side.iter().filter(|s| s.provides.iter().any(|p| services.contains(p))) {
             problems.push(PlanProblem::WrongOrder { protocol, other: s.name, below });
         }
     };
-    misplaced(&specs[at..], &[Service::MulticastCredits, Service::UnicastCredits], true);
-    let upper = [Service::Fragmentation, Service::SyncSends, Service::StateTransfer];
+    misplaced(&specs[at..], &[Facility::MulticastCredits, Facility::UnicastCredits], true);
+    let upper = [Facility::Fragmentation, Facility::SyncSends, Facility::StateTransfer];
     misplaced(&specs[..at], &upper, false);
 }
 
@@ -426,7 +427,7 @@ fn check_primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 /// Views are installed together only where members keep what the others may lack.
 fn check_synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let wanted = value::<bool>(plan, "GMS", "view_synchrony") == Some(true);
-    if wanted && plan.capabilities() & tag::VIEW_SYNCHRONY == 0 {
+    if wanted && plan.capabilities() & capabilities::VIEW_SYNCHRONY == 0 {
         let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: members \
                     give each other what they lack";
         problems.push(PlanProblem::BadSetting { what: what.into() });

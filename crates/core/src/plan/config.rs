@@ -1,9 +1,7 @@
 //! One protocol of a plan.
 
 use crate::Protocol;
-use crate::attributes::Attributes;
 use crate::protocols::barrier::{Barrier, BarrierConfig};
-use crate::protocols::counter::{Counter, CounterConfig};
 use crate::protocols::discovery::{
     Discovery, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig,
 };
@@ -18,7 +16,6 @@ use crate::protocols::faults::{
 use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
 use crate::protocols::frag::{Frag2, Frag2Config};
 use crate::protocols::gms::{Gms, GmsConfig};
-use crate::protocols::lock::{Lock, LockConfig};
 use crate::protocols::merge3::{Merge3, Merge3Config};
 use crate::protocols::primary::{Primary, PrimaryConfig};
 use crate::protocols::reliable::{
@@ -32,6 +29,9 @@ use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, State
 use crate::protocols::transport::{
     InProcessConfig, TcpConfig, Transport, TransportConfig, UdpConfig,
 };
+use crate::services::counter::{Counter, CounterConfig};
+use crate::services::lock::{Lock, LockConfig};
+use crate::types::attributes::Attributes;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::fmt;

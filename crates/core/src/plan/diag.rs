@@ -2,7 +2,7 @@
 //! a part of the transport: its attributes are the transport's, with `diag.` in front.
 
 use crate::attributes;
-use crate::attributes::AttrValue;
+use crate::types::attributes::AttrValue;
 use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;

@@ -2,7 +2,7 @@
 //!
 //! A plan is data: it can be changed by JGroups' names ([`StackPlan::set`]), checked
 //! ([`StackPlan::validate`], all problems at once) and built. The entry layer is no protocol of the
-//! plan: every group's stack has it on top. Its settings go by the name ENTRY.
+//! plan: every group's stack has it on top. Its settings go by the name ADMISSION.
 
 mod checks;
 mod config;
@@ -14,11 +14,12 @@ pub use config::{Build, ProtocolConfig};
 pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX, Secret};
 pub use problem::PlanProblem;
 
-use crate::attributes::{Attributes, ByteSize, nearest};
-use crate::protocols::entry::{Entry, EntryConfig};
+use crate::protocols::admission::{Admission, AdmissionConfig};
 use crate::protocols::reliable::Nakack2Config;
 use crate::protocols::transport::TransportConfig;
-use crate::{Protocol, Service, tag};
+use crate::types::attributes::{Attributes, ByteSize, nearest};
+use crate::types::capabilities;
+use crate::{Facility, Protocol};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -29,7 +30,7 @@ pub struct StackPlan {
     /// The protocols, bottom first.
     pub protocols: Vec<ProtocolConfig>,
     /// The settings of the entry layer, which is on top of every group's stack.
-    pub entry: EntryConfig,
+    pub entry: AdmissionConfig,
     /// The settings of the diagnostics handler. They are attributes of the transport, named
     /// `diag.enabled` and so on.
     pub diag: DiagConfig,
@@ -77,17 +78,21 @@ impl StackPlan {
         attribute.strip_prefix(DIAG_PREFIX).filter(|_| transport)
     }
 
-    /// What a member with this stack can do beyond JGroups, as its identity says (see [`crate::tag`]).
+    /// What a member with this stack can do beyond JGroups, as its identity says (see [`crate::types::capabilities`]).
     #[must_use]
     pub fn capabilities(&self) -> u8 {
         let of = |p: &ProtocolConfig| match p {
-            ProtocolConfig::Nakack2(config) if !config.discard_delivered_msgs => tag::TAIL_REPAIR,
-            ProtocolConfig::Stable(_) => tag::REFERENCE_DIGESTS,
-            ProtocolConfig::Rsvp(_) => tag::FLUSH,
-            ProtocolConfig::Primary(_) => tag::PRIMARY,
-            ProtocolConfig::Counter(_) => tag::COUNTS,
-            ProtocolConfig::Lock(_) => tag::LOCKS,
-            ProtocolConfig::VerifySuspect2(_) | ProtocolConfig::VerifySuspect(_) => tag::VERIFIES,
+            ProtocolConfig::Nakack2(config) if !config.discard_delivered_msgs => {
+                capabilities::TAIL_REPAIR
+            }
+            ProtocolConfig::Stable(_) => capabilities::REFERENCE_DIGESTS,
+            ProtocolConfig::Rsvp(_) => capabilities::FLUSH,
+            ProtocolConfig::Primary(_) => capabilities::PRIMARY,
+            ProtocolConfig::Counter(_) => capabilities::COUNTS,
+            ProtocolConfig::Lock(_) => capabilities::LOCKS,
+            ProtocolConfig::VerifySuspect2(_) | ProtocolConfig::VerifySuspect(_) => {
+                capabilities::VERIFIES
+            }
             _ => 0,
         };
         let all = self.protocols.iter().map(of).fold(0, |all, bit| all | bit);
@@ -97,8 +102,8 @@ impl StackPlan {
             ProtocolConfig::Sequencer(_) => true,
             _ => false,
         });
-        let able = all & tag::TAIL_REPAIR != 0;
-        if wanted && able { all | tag::VIEW_SYNCHRONY } else { all }
+        let able = all & capabilities::TAIL_REPAIR != 0;
+        if wanted && able { all | capabilities::VIEW_SYNCHRONY } else { all }
     }
 
     /// The value of an attribute, as text.
@@ -212,8 +217,8 @@ impl StackPlan {
             self.protocols.iter().map(|p| self.completed(p).build()).collect();
         // Without membership there is no view to send into: the plan's own top layer takes the
         // commands of the application.
-        if layers.iter().any(|l| l.spec().provides.contains(&Service::Membership)) {
-            layers.push(Box::new(Entry::new(self.entry.clone())));
+        if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {
+            layers.push(Box::new(Admission::new(self.entry.clone())));
         }
         Ok(layers)
     }

@@ -4,7 +4,6 @@
 //! used.
 
 use super::{ProtocolConfig, StackPlan};
-use crate::attributes::ByteSize;
 use crate::protocols::barrier::BarrierConfig;
 use crate::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 use crate::protocols::failure::{FdAll3Config, FdSock2Config, VerifySuspect2Config};
@@ -17,6 +16,7 @@ use crate::protocols::rsvp::RsvpConfig;
 use crate::protocols::stable::StableConfig;
 use crate::protocols::state::StateTransferConfig;
 use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
+use crate::types::attributes::ByteSize;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;

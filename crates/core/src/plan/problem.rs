@@ -1,7 +1,7 @@
 //! What can be wrong with a plan, in words that name the fix.
 
-use crate::Service;
-use crate::attributes::{AttrError, Attributes, nearest};
+use crate::Facility;
+use crate::types::attributes::{AttrError, Attributes, nearest};
 use alloc::string::String;
 use core::fmt;
 
@@ -35,7 +35,7 @@ pub enum PlanProblem {
     /// Two protocols that do the same.
     Rivals {
         /// What both do.
-        service: Service,
+        service: Facility,
         /// The lower one.
         first: &'static str,
         /// The upper one.
@@ -55,7 +55,7 @@ pub enum PlanProblem {
         /// Who needs it.
         protocol: &'static str,
         /// What.
-        service: Service,
+        service: Facility,
         /// Whether it is needed below (or else above).
         below: bool,
     },

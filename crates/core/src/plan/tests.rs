@@ -1,13 +1,13 @@
 //! Tests of plans.
 
 use super::*;
-use crate::attributes::AttrError;
 use crate::protocols::failure::{FdAll3Config, VerifySuspect2Config};
 use crate::protocols::faults::DiscardConfig;
 use crate::protocols::state::StateTransferConfig;
 use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
+use crate::types::attributes::AttrError;
 use crate::wire::ProtId;
-use crate::{Interests, Service, Spec};
+use crate::{Facility, Interests, Spec};
 use alloc::string::ToString;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -147,9 +147,9 @@ fn what_makes_no_sense_beside_windows_is_said() {
 fn the_entry_layer_is_on_top_and_its_settings_go_by_its_name() {
     let mut plan = StackPlan::in_process();
     plan.set("entry", "max_waiting", "7").unwrap();
-    assert_eq!(plan.get("ENTRY", "max_waiting").unwrap(), "7");
+    assert_eq!(plan.get("ADMISSION", "max_waiting").unwrap(), "7");
     let layers = plan.build().ok().unwrap();
-    assert_eq!(layers.last().map(|l| l.spec().name), Some("ENTRY"));
+    assert_eq!(layers.last().map(|l| l.spec().name), Some("ADMISSION"));
     assert_eq!(layers.len(), plan.protocols.len() + 1);
 }
 
@@ -243,7 +243,7 @@ fn the_bottom_must_be_a_transport() {
 fn a_second_transport_is_a_rival() {
     let plan = StackPlan::new([bottom(), TcpConfig::default().into()]);
     let (first, second) = ("SHARED_LOOPBACK", "TCP");
-    let rivals = PlanProblem::Rivals { service: Service::Transport, first, second };
+    let rivals = PlanProblem::Rivals { service: Facility::Transport, first, second };
     assert!(plan.validate().contains(&rivals));
 }
 
@@ -257,13 +257,13 @@ fn the_same_protocol_twice_is_reported() {
 
 #[test]
 fn what_a_protocol_needs_must_be_there_and_on_the_right_side() {
-    let needy = Spec { needs_below: &[Service::Stability], ..PLAIN };
-    let offer = Spec { name: "OFFER", provides: &[Service::Stability], ..PLAIN };
+    let needy = Spec { needs_below: &[Facility::Stability], ..PLAIN };
+    let offer = Spec { name: "OFFER", provides: &[Facility::Stability], ..PLAIN };
     let check = |ps: &[Spec]| {
         let layers = ps.iter().map(|s| paper(*s));
         StackPlan::new(core::iter::once(bottom()).chain(layers)).validate()
     };
-    let service = Service::Stability;
+    let service = Facility::Stability;
     let missing = PlanProblem::Missing { protocol: "PAPER", service, below: true };
     assert_eq!(check(&[needy]), [missing]);
     let order = PlanProblem::WrongOrder { protocol: "PAPER", other: "OFFER", below: true };
@@ -273,8 +273,8 @@ fn what_a_protocol_needs_must_be_there_and_on_the_right_side() {
 
 #[test]
 fn flow_control_below_membership_is_refused() {
-    let credits = Spec { name: "FC", provides: &[Service::MulticastCredits], ..PLAIN };
-    let gms = Spec { name: "MEMBERS", provides: &[Service::Membership], ..PLAIN };
+    let credits = Spec { name: "FC", provides: &[Facility::MulticastCredits], ..PLAIN };
+    let gms = Spec { name: "MEMBERS", provides: &[Facility::Membership], ..PLAIN };
     let order = PlanProblem::WrongOrder { protocol: "FC", other: "MEMBERS", below: true };
     let plan = |a, b| StackPlan::new([bottom(), paper(a), paper(b)]);
     assert_eq!(plan(credits, gms).validate(), [order]);

@@ -6,7 +6,7 @@
 //! the cut is. What is left are the two times, which [`StateTransfer`](super::state::StateTransfer)
 //! asks for; without BARRIER in the stack it uses the defaults (docs/decisions/013).
 
-use crate::protocol::{Interests, Protocol, Service, Spec};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
 use crate::{Answer, Group, Query};
 use core::time::Duration;
 
@@ -42,7 +42,7 @@ impl Protocol for Barrier {
             name: "BARRIER",
             id: None,
             interests: Interests::default(),
-            provides: &[Service::Barrier],
+            provides: &[Facility::Barrier],
             needs_below: &[],
             needs_above: &[],
         }

@@ -3,16 +3,14 @@
 //! STATE_TRANSFER, entry. PRIMARY, where a stack has it, is directly above GMS;
 //! SEQUENCER is below FRAG2.
 
+pub mod admission;
 pub mod barrier;
-pub mod counter;
 pub mod discovery;
-pub mod entry;
 pub mod failure;
 pub mod faults;
 pub mod flow;
 pub mod frag;
 pub mod gms;
-pub mod lock;
 pub mod merge3;
 pub mod primary;
 pub mod reliable;
@@ -20,5 +18,4 @@ pub mod rsvp;
 pub mod sequencer;
 pub mod stable;
 pub mod state;
-pub mod suspensions;
 pub mod transport;

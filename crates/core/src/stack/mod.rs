@@ -4,25 +4,34 @@
 //! for timers, then [`Stack::end_turn`], then the drain of [`Stack::poll_net`] and
 //! [`Stack::poll_app`]. Nothing observable depends on anything but these calls and their order.
 
+pub mod app;
 mod awake;
+pub mod event;
+#[cfg(feature = "mutants")]
+pub mod mutants;
+pub mod net;
+pub mod protocol;
+pub mod queued;
 mod run;
+pub mod size;
 #[cfg(test)]
 mod tests;
+pub mod timers;
+pub mod trace;
 
-pub(crate) use run::{Copies, Work};
+pub(crate) use run::{Loopback, Work};
 
 use awake::Awake;
 
-use crate::app;
-use crate::batch::Marks;
-use crate::net::{NetEvent, NetOp};
-use crate::protocol::Interests;
-use crate::row;
-use crate::strangers::Strangers;
-use crate::timers::Timers;
+use crate::stack::net::{NetEvent, NetOp};
+use crate::stack::protocol::Interests;
+use crate::stack::timers::Timers;
+use crate::types::batch::Marks;
+use crate::types::foreign_traffic::ForeignTrafficLog;
+use crate::types::message_run;
 use crate::{
-    Answer, AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, Protocol, Query, Rng,
-    Row, Time, Trace, Uuid,
+    Answer, AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, MessageRun, Protocol,
+    Query, Rng, Time, Trace, Uuid,
 };
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -71,7 +80,7 @@ pub(crate) struct Inner {
     pub(crate) out: Vec<Work>,
     /// The place of the last message that went down, for the next one.
     pub(crate) spare: Option<Box<crate::Message>>,
-    pub(crate) loopback: VecDeque<(usize, Copies)>,
+    pub(crate) loopback: VecDeque<(usize, Loopback)>,
     pub(crate) timers: Timers,
     pub(crate) awake: Awake,
     pub(crate) rng: Rng,
@@ -80,11 +89,11 @@ pub(crate) struct Inner {
     pub(crate) tracing: bool,
     pub(crate) traces: VecDeque<(Time, Trace)>,
     pub(crate) dropped: [u64; DropReason::COUNT],
-    pub(crate) strangers: Strangers,
+    pub(crate) strangers: ForeignTrafficLog,
     pub(crate) tokens_made: u64,
     pub(crate) tokens_resolved: u64,
     #[cfg(feature = "mutants")]
-    pub(crate) mutant: Option<crate::mutants::Mutant>,
+    pub(crate) mutant: Option<crate::stack::mutants::Mutant>,
 }
 
 impl core::fmt::Debug for Stack {
@@ -126,7 +135,7 @@ impl Stack {
                 tracing: env.tracing,
                 traces: VecDeque::new(),
                 dropped: [0; DropReason::COUNT],
-                strangers: Strangers::default(),
+                strangers: ForeignTrafficLog::default(),
                 tokens_made: 0,
                 tokens_resolved: 0,
                 #[cfg(feature = "mutants")]
@@ -172,32 +181,32 @@ impl Stack {
     /// Requests of the application to send these messages, one after the other. As
     /// [`Stack::submit`] of each, but our own copies come back when all of them have left, many in
     /// one batch.
-    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::Send>) {
+    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::SendRequest>) {
         let mut payloads: Vec<Bytes> = Vec::new();
         self.wake(now);
         for mut send in sends {
-            match row::take_plain(&mut send) {
+            match message_run::take_plain(&mut send) {
                 Some(payload) => payloads.push(payload),
                 None => {
-                    self.send_row(now, core::mem::take(&mut payloads));
+                    self.send_run(now, core::mem::take(&mut payloads));
                     self.enter_command(now, Command::Send(send));
                     self.work_off(now, &mut 0);
                 }
             }
         }
-        self.send_row(now, payloads);
+        self.send_run(now, payloads);
         self.run(now);
     }
 
     /// As [`Stack::submit_sends`] of multicasts with these payloads and nothing else. None is empty.
-    pub fn submit_row(&mut self, now: Time, payloads: Vec<Bytes>) {
+    pub fn submit_run(&mut self, now: Time, payloads: Vec<Bytes>) {
         self.wake(now);
-        self.send_row(now, payloads);
+        self.send_run(now, payloads);
         self.run(now);
     }
 
-    fn send_row(&mut self, now: Time, payloads: Vec<Bytes>) {
-        let row = Row::sent(self.inner.group.local, payloads);
+    fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {
+        let row = MessageRun::sent(self.inner.group.local, payloads);
         match row.len() {
             0 => return,
             1 => self.send_apart(row),
@@ -360,7 +369,7 @@ impl Stack {
 
     /// Switches a deliberate fault on.
     #[cfg(feature = "mutants")]
-    pub fn enable_mutant(&mut self, m: crate::mutants::Mutant) {
+    pub fn enable_mutant(&mut self, m: crate::stack::mutants::Mutant) {
         self.inner.mutant = Some(m);
     }
 
@@ -372,7 +381,7 @@ impl Stack {
 
     /// What was heard of processes that are not of this group.
     #[must_use]
-    pub fn strangers(&self) -> &Strangers {
+    pub fn strangers(&self) -> &ForeignTrafficLog {
         &self.inner.strangers
     }
 

@@ -7,19 +7,19 @@
 //! wait until all of it is done; those of several multicasts come back in one batch.
 
 use super::Stack;
-use crate::net::NetEvent;
-use crate::row;
+use crate::stack::net::NetEvent;
+use crate::types::message_run;
 use crate::{
-    AppEvent, Batch, Command, Consumed, Cx, Delivery, Dir, Event, Flow, Message, Row, RowFlow,
-    SendRefusal, Time, TimerKey, Trace,
+    AppEvent, Batch, Command, Consumed, Cx, Delivery, Dir, Event, Flow, Message, MessageRun,
+    RunFlow, SendRefusal, Time, TimerKey, Trace,
 };
 use alloc::boxed::Box;
 
 /// Copies of our own messages, on their way back.
 #[derive(Debug)]
-pub(crate) enum Copies {
+pub(crate) enum Loopback {
     Batch(Batch),
-    Row(Row),
+    Run(MessageRun),
 }
 
 /// Something to be done. The number is the layer it comes from (exclusive), or the layer to enter.
@@ -29,9 +29,9 @@ pub(crate) enum Work {
     Down(usize, Box<Message>),
     Up(usize, Batch),
     /// A row of the application's, for the top layer.
-    Sends(Row),
-    RowDown(usize, Row),
-    RowUp(usize, Row),
+    Sends(MessageRun),
+    RunDown(usize, MessageRun),
+    RunUp(usize, MessageRun),
     Event(usize, Dir, Event),
     Consumed(usize, Consumed),
     Sent(usize, u64, Result<(), SendRefusal>),
@@ -74,8 +74,8 @@ impl Stack {
         loop {
             self.work_off(now, &mut steps);
             match self.inner.loopback.pop_front() {
-                Some((layer, Copies::Batch(batch))) => self.work.push(Work::Up(layer, batch)),
-                Some((layer, Copies::Row(row))) => self.work.push(Work::RowUp(layer, row)),
+                Some((layer, Loopback::Batch(batch))) => self.work.push(Work::Up(layer, batch)),
+                Some((layer, Loopback::Run(row))) => self.work.push(Work::RunUp(layer, row)),
                 None => return,
             }
         }
@@ -94,14 +94,16 @@ impl Stack {
         match work {
             Work::Down(from, msg) => self.walk_down(now, from, msg),
             Work::Up(from, batch) => self.walk_up(now, from, batch),
-            Work::Sends(row) => self.enter_row(now, row),
-            Work::RowDown(from, row) => self.walk_row_down(now, from, row),
-            Work::RowUp(from, row) => self.walk_row_up(now, from, row),
+            Work::Sends(row) => self.enter_run(now, row),
+            Work::RunDown(from, row) => self.walk_run_down(now, from, row),
+            Work::RunUp(from, row) => self.walk_run_up(now, from, row),
             Work::Event(from, dir, ev) => self.walk_event(now, from, dir, ev),
             Work::Consumed(from, c) => self.walk_consumed(now, from, c),
             Work::Sent(layer, key, how) => self.enter(now, layer, |p, cx| p.on_sent(key, how, cx)),
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
-            Work::Send(payload) => self.enter_command(now, Command::Send(row::send_of(payload))),
+            Work::Send(payload) => {
+                self.enter_command(now, Command::Send(message_run::send_of(payload)))
+            }
             Work::EndTurn(layer) => self.enter(now, layer, |p, cx| p.end_turn(cx)),
             Work::Start(layer) => self.enter(now, layer, |p, cx| p.start(cx)),
             Work::Stop(layer) => self.enter(now, layer, |p, cx| p.stop(cx)),
@@ -122,9 +124,9 @@ impl Stack {
         let named = |name| self.info.iter().position(|i| i.name == name).unwrap_or(0);
         match ev {
             NetEvent::Frame { .. }
-            | NetEvent::Row { .. }
+            | NetEvent::Run { .. }
             | NetEvent::Undecodable { .. }
-            | NetEvent::NobodyAt(_) => 0,
+            | NetEvent::ConnectionRefused(_) => 0,
             NetEvent::Discovery(_) => named("MPING"),
             NetEvent::MonitorAccepted { .. }
             | NetEvent::MonitorConnected { .. }
@@ -232,37 +234,37 @@ impl Stack {
     }
 
     /// The top layer lets all of the row down, or gets its messages as commands.
-    fn enter_row(&mut self, now: Time, mut row: Row) {
+    fn enter_run(&mut self, now: Time, mut row: MessageRun) {
         let top = self.layers.len() - 1;
-        match self.call(now, top, |p, cx| p.row_down(&mut row, cx)) {
-            RowFlow::Pass => {
-                self.work.push(Work::RowDown(top, row));
+        match self.call(now, top, |p, cx| p.run_down(&mut row, cx)) {
+            RunFlow::Pass => {
+                self.work.push(Work::RunDown(top, row));
                 self.queue_emissions();
             }
-            RowFlow::Apart => self.send_apart(row),
+            RunFlow::Split => self.send_apart(row),
         }
     }
 
-    pub(super) fn send_apart(&mut self, row: Row) {
+    pub(super) fn send_apart(&mut self, row: MessageRun) {
         self.work.extend(row.payloads.into_iter().rev().map(Work::Send));
     }
 
     /// `from`: the layer above the first one to visit.
-    fn walk_row_down(&mut self, now: Time, from: usize, mut row: Row) {
+    fn walk_run_down(&mut self, now: Time, from: usize, mut row: MessageRun) {
         for layer in (0..from).rev() {
             if !self.info[layer].interests.down.wants(true) {
                 continue;
             }
-            match self.call(now, layer, |p, cx| p.row_down(&mut row, cx)) {
-                RowFlow::Apart => {
+            match self.call(now, layer, |p, cx| p.run_down(&mut row, cx)) {
+                RunFlow::Split => {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     let messages = row.into_messages().rev();
                     return self.work.extend(messages.map(|m| Work::Down(layer + 1, Box::new(m))));
                 }
-                RowFlow::Pass if row.is_empty() => return self.queue_emissions(),
-                RowFlow::Pass if self.inner.out.is_empty() => {}
-                RowFlow::Pass => {
-                    self.work.push(Work::RowDown(layer, row));
+                RunFlow::Pass if row.is_empty() => return self.queue_emissions(),
+                RunFlow::Pass if self.inner.out.is_empty() => {}
+                RunFlow::Pass => {
+                    self.work.push(Work::RunDown(layer, row));
                     return self.queue_emissions();
                 }
             }
@@ -271,26 +273,26 @@ impl Stack {
     }
 
     /// `first`: the first layer to visit.
-    fn walk_row_up(&mut self, now: Time, first: usize, mut row: Row) {
+    fn walk_run_up(&mut self, now: Time, first: usize, mut row: MessageRun) {
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
             if !info.interests.up.wants(true) && !row.marks().meets(info.marks) {
                 continue;
             }
-            match self.call(now, layer, |p, cx| p.row_up(&mut row, cx)) {
-                RowFlow::Apart => {
+            match self.call(now, layer, |p, cx| p.run_up(&mut row, cx)) {
+                RunFlow::Split => {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     return self.work.push(Work::Up(layer, row.into_batch()));
                 }
-                RowFlow::Pass if row.is_empty() => return self.queue_emissions(),
-                RowFlow::Pass if self.inner.out.is_empty() => {}
-                RowFlow::Pass => {
-                    self.work.push(Work::RowUp(layer + 1, row));
+                RunFlow::Pass if row.is_empty() => return self.queue_emissions(),
+                RunFlow::Pass if self.inner.out.is_empty() => {}
+                RunFlow::Pass => {
+                    self.work.push(Work::RunUp(layer + 1, row));
                     return self.queue_emissions();
                 }
             }
         }
-        self.inner.app.push_back(AppEvent::Row(row));
+        self.inner.app.push_back(AppEvent::Run(row));
     }
 
     /// Down: `from` is the layer above the first one. Up: the first one.

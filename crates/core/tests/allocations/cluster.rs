@@ -4,8 +4,10 @@ use bytes::Bytes;
 use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::stack::app;
+use rgroups_core::types::capabilities;
 use rgroups_core::wire::{Body, Message};
-use rgroups_core::{AppEvent, Command, Time, app, tag};
+use rgroups_core::{AppEvent, Command, Time};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -36,7 +38,7 @@ impl Cluster {
         let members = (1..=n as u64).map(|i| {
             let at = SocketAddr::from((Ipv4Addr::LOCALHOST, i as u16));
             let env = NodeEnv {
-                local: tag::tagged(i << 32, i, plan.capabilities()),
+                local: capabilities::tagged(i << 32, i, plan.capabilities()),
                 name: format!("m{i}").into(),
                 bound: Bound { transport: at, monitor: None },
                 seed: i,
@@ -67,7 +69,7 @@ impl Cluster {
         for m in &mut self.members {
             let send = |_| {
                 let message = Message::multicast(Body::bytes(payload.clone()));
-                app::Send { op: None, message, try_only: false, deadline: None, sync: None }
+                app::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
             };
             match self.apart {
                 false => m.node.submit_sends(self.now, (0..messages).map(send)),
@@ -111,7 +113,7 @@ impl Cluster {
                         m.node.submit(now, Command::Consumed(d.consumed()));
                         busy = true;
                     }
-                    AppEvent::Row(row) => {
+                    AppEvent::Run(row) => {
                         m.delivered += row.len() as u64;
                         let consumed = row.consumed().into_iter().collect();
                         m.node.submit(now, Command::Consumed(consumed));

@@ -1,7 +1,7 @@
 //! Faults on request, for demonstrations and tests.
 
 use super::Channel;
-use crate::inbox::Request;
+use crate::command_queue::Request;
 use std::net::SocketAddr;
 
 /// Cuts this member off from others, below all protocols.
@@ -21,7 +21,7 @@ impl Admin {
     /// both sides must block each other.
     pub fn block(&self, peers: impl IntoIterator<Item = SocketAddr>) {
         let peers = peers.into_iter().collect();
-        self.channel.shared().inbox.push(Request::Faults(peers));
+        self.channel.shared().commands.push(Request::Faults(peers));
     }
 
     /// Everybody can be reached again.

@@ -1,21 +1,24 @@
 //! Joining.
 
 use super::{Channel, Owner};
+use crate::Address;
+use crate::command_queue::{CommandQueue, Request};
 use crate::config::Config;
 use crate::diag::Diagnostics;
-use crate::driver::{Budget, Member, Pump, threads};
+use crate::driver::{Budget, Member, Pump, thread};
 use crate::error::ConnectError;
+use crate::event_queue::{EventQueue, reserved_per_sender};
 use crate::events::Events;
-use crate::inbox::{Inbox, Request};
-use crate::largest::Largest;
 use crate::net::Net;
-use crate::outbox::{Outbox, reserved_per_sender};
-use crate::receiver::{self, Receiver};
+use crate::receiver::{
+    Receiver, {self},
+};
 use crate::shared::{Clock, Cuts, Ended, Shared};
+use crate::size_limits::SizeLimits;
 use crate::state::{Form, State, StateReader};
-use crate::{Address, tag};
 use rgroups_core::node::{Node, NodeEnv};
 use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::types::capabilities;
 use rgroups_core::{Command, Uuid};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -100,7 +103,7 @@ impl ChannelBuilder {
     /// Dropping the future gives the join up.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
         let (member, owner, joined) = self.prepare(cluster)?;
-        threads::spawn(member).map_err(ConnectError::System)?;
+        thread::spawn(member).map_err(ConnectError::System)?;
         // If this future is dropped, so are the last handles, and the member leaves.
         let events = Events::new(Arc::clone(&owner));
         match joined.await {
@@ -154,7 +157,7 @@ impl ChannelBuilder {
         prepare(&channel).map_err(ConnectError::System)?;
         // Asked before there is a view, so that nothing is delivered before the state.
         let reader = StateReader::ask(&owner.shared, None, timeout)?;
-        threads::spawn(member).map_err(ConnectError::System)?;
+        thread::spawn(member).map_err(ConnectError::System)?;
         let events = Events::new(owner);
         match joined.await {
             Ok(Ok(())) => Ok((channel, events, reader)),
@@ -214,9 +217,9 @@ impl ChannelBuilder {
             name,
             cluster: cluster.to_owned(),
             clock: Clock::start(),
-            inbox: Inbox::new(waker),
-            outbox: Outbox::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
-            largest: Largest::new(node.stack(), self.config.plan(), cluster),
+            commands: CommandQueue::new(waker),
+            events: EventQueue::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
+            largest: SizeLimits::new(node.stack(), self.config.plan(), cluster),
             report_consumed: report_consumed(self.config.plan()),
             view: watch::Sender::default(),
             leading: watch::Sender::default(),
@@ -246,7 +249,7 @@ impl ChannelBuilder {
         let member =
             Member::new(node, net, shared_with, self.discard_own, diagnostics, budget, join);
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
-        shared.inbox.push(Request::Command(Command::Connect { cluster }));
+        shared.commands.push(Request::Command(Command::Connect { cluster }));
         Ok((member, Arc::new(Owner { shared }), joined))
     }
 }
@@ -271,7 +274,7 @@ fn fresh_identity(capabilities: u8) -> Result<(Uuid, u64), ConnectError> {
         getrandom::fill(w).map_err(|e| ConnectError::System(std::io::Error::other(e)))?;
     }
     let [msb, lsb, seed] = words.map(u64::from_ne_bytes);
-    Ok((tag::tagged(msb, lsb, capabilities), seed))
+    Ok((capabilities::tagged(msb, lsb, capabilities), seed))
 }
 
 /// Host name and a number, as JGroups does.

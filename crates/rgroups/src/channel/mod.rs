@@ -9,13 +9,13 @@ pub use admin::Admin;
 pub use builder::ChannelBuilder;
 pub use send::TrySend;
 pub(crate) use send::refusal;
-pub use sync::{Sync, SyncEnd, SyncLevel, SyncOutcome};
+pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 
+use crate::command_queue::{QueueId, Request};
 use crate::error::CloseError;
-use crate::inbox::{Line, Request};
 use crate::shared::{Ended, Shared, Watched};
 use crate::stats::{Gauges, Inspection, SendWindow, Stats};
-use crate::{Address, Config, Counter, Leaders, Lock, Primacy, Semaphore, View};
+use crate::{Address, Config, Counter, Leaders, Lock, PrimaryStatus, Semaphore, View};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, PoisonError};
@@ -45,7 +45,7 @@ pub(crate) struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.shared.inbox.close();
+        self.shared.commands.close();
     }
 }
 
@@ -166,7 +166,7 @@ impl Channel {
     /// not looked at its sockets since, says no more than it can know. `None` if the stack has no
     /// PRIMARY.
     #[must_use]
-    pub fn primacy(&self) -> Option<Primacy> {
+    pub fn primary_status(&self) -> Option<PrimaryStatus> {
         let claim = *self.shared().claim.lock().unwrap_or_else(PoisonError::into_inner);
         claim.map(|c| c.at(self.shared().clock.now()).into())
     }
@@ -182,8 +182,8 @@ impl Channel {
     /// nothing was sent to yet it is 0.
     #[must_use]
     pub fn send_window(&self, to: Option<Address>) -> SendWindow {
-        let line = to.map_or(Line::Multicast, |a| Line::Unicast(a.0));
-        let (bytes, blocked_on) = self.shared().inbox.window(line);
+        let line = to.map_or(QueueId::Multicast, |a| QueueId::Unicast(a.0));
+        let (bytes, blocked_on) = self.shared().commands.window(line);
         SendWindow { bytes, blocked_on }
     }
 
@@ -225,7 +225,7 @@ impl Channel {
     /// Safe: nothing happens.
     pub async fn inspect(&self) -> Option<Inspection> {
         let (reply, answer) = oneshot::channel();
-        if !self.shared().inbox.push(Request::Inspect(reply)) {
+        if !self.shared().commands.push(Request::Inspect(reply)) {
             return None;
         }
         answer.await.ok()
@@ -234,7 +234,7 @@ impl Channel {
     /// Whether the channel can send.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.shared().inbox.is_open()
+        self.shared().commands.is_open()
     }
 
     /// Leaves properly: sends what was accepted, waits until its receivers have it (else
@@ -246,7 +246,7 @@ impl Channel {
     /// Dropping the future gives up the wait only: the member leaves.
     pub async fn close(self) -> Result<(), CloseError> {
         let began = Instant::now();
-        self.shared().inbox.close();
+        self.shared().commands.close();
         let mut ended = self.shared().ended.subscribe();
         // The sender lives in `self`, so the wait ends with the value.
         let how = ended.wait_for(|e| *e != Ended::Running).await.map(|e| *e);
@@ -262,7 +262,7 @@ impl Channel {
     /// Goes without leaving, as a crash would. For tests and demonstrations.
     #[doc(hidden)]
     pub fn kill(&self) {
-        self.shared().inbox.push(Request::Abort);
+        self.shared().commands.push(Request::Abort);
     }
 
     /// Faults on request.

@@ -1,12 +1,15 @@
 //! Sending, as far as flow control lets it.
 
 use super::Channel;
+use crate::command_queue::{Attempt, CommandQueue, QueueId, Request, cost_of};
 use crate::error::{SendError, TrySendError};
-use crate::inbox::{Attempt, Inbox, Line, Request, cost_of};
-use crate::{Address, Message, Primacy};
-use rgroups_core::size::bulk;
-use rgroups_core::wire::{self, Flags};
-use rgroups_core::{Command, OpId, SendRefusal, SendResult, app};
+use crate::{Address, Message, PrimaryStatus};
+use rgroups_core::stack::app;
+use rgroups_core::stack::size::bulk;
+use rgroups_core::wire::{
+    Flags, {self},
+};
+use rgroups_core::{Command, OpId, OpResult, SendRefusal};
 use tokio::sync::oneshot;
 
 /// What [`Channel::try_send`] returns.
@@ -14,7 +17,7 @@ pub type TrySend = Result<(), TrySendError>;
 
 /// Withdraws a call when its future is dropped before the answer came.
 pub(crate) struct Waiting<'a> {
-    inbox: &'a Inbox,
+    commands: &'a CommandQueue,
     op: OpId,
     answered: bool,
 }
@@ -22,11 +25,11 @@ pub(crate) struct Waiting<'a> {
 impl Waiting<'_> {
     pub(crate) async fn answer(
         mut self,
-        answer: oneshot::Receiver<SendResult>,
-    ) -> Result<SendResult, SendError> {
+        answer: oneshot::Receiver<OpResult>,
+    ) -> Result<OpResult, SendError> {
         let result = answer.await;
         self.answered = true;
-        self.inbox.replies.help();
+        self.commands.replies.help();
         // The driver ended without an answer: it was stopped.
         result.map_err(|_| SendError::Closed)
     }
@@ -35,17 +38,17 @@ impl Waiting<'_> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if !self.answered {
-            self.inbox.push(Request::Command(Command::Cancel(self.op)));
+            self.commands.push(Request::Command(Command::Cancel(self.op)));
         }
     }
 }
 
 /// Which line a message stands in, and what it costs there.
-pub(super) fn line_of(message: &Message) -> (Line, u64) {
+pub(super) fn line_of(message: &Message) -> (QueueId, u64) {
     let line = match message.dest() {
-        _ if message.sent_flags().contains(Flags::NO_FC) => Line::Free,
-        None => Line::Multicast,
-        Some(to) => Line::Unicast(to.0),
+        _ if message.sent_flags().contains(Flags::NO_FC) => QueueId::Free,
+        None => QueueId::Multicast,
+        Some(to) => QueueId::Unicast(to.0),
     };
     (line, cost_of(message.len()))
 }
@@ -85,13 +88,13 @@ impl Channel {
     pub async fn send(&self, mut message: Message) -> Result<(), SendError> {
         let shared = self.shared();
         if let Some(payload) = message.bare_mut()
-            && payload.len() <= shared.largest.of(Line::Multicast)
+            && payload.len() <= shared.largest.of(QueueId::Multicast)
             && !shared.is_outside()
-            && shared.inbox.attempt_bare(payload)
+            && shared.commands.attempt_bare(payload)
         {
             return Ok(());
         }
-        let inbox = &self.shared().inbox;
+        let commands = &self.shared().commands;
         let (line, cost) = line_of(&message);
         if let Some(stranger) = self.stranger(line, &message) {
             return Err(SendError::NotMember(stranger));
@@ -102,7 +105,7 @@ impl Channel {
             && bulk(&message) <= self.shared().largest.of(line)
             && !self.shared().is_outside()
         {
-            match inbox.attempt(line, message, cost, false) {
+            match commands.attempt(line, message, cost, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
                 // It waits in the queue, so that nobody who comes later overtakes it.
@@ -110,8 +113,8 @@ impl Channel {
             }
         }
         match self.submit(line, cost, message).await? {
-            SendResult::Refused(r) => Err(refusal(r)),
-            SendResult::Synced(o) => {
+            OpResult::Refused(r) => Err(refusal(r)),
+            OpResult::Synced(o) => {
                 let by: Vec<Address> =
                     [o.missing, o.failed, o.left].into_iter().flatten().map(Address).collect();
                 if by.is_empty() { Ok(()) } else { Err(SendError::Unacknowledged { by }) }
@@ -122,26 +125,31 @@ impl Channel {
 
     async fn submit(
         &self,
-        line: Line,
+        line: QueueId,
         cost: u64,
         message: wire::Message,
-    ) -> Result<SendResult, SendError> {
-        let inbox = &self.shared().inbox;
-        let make =
-            |op| app::Send { op: Some(op), message, try_only: false, deadline: None, sync: None };
-        let (op, answer) = inbox.call(line, cost, make).ok_or(SendError::Closed)?;
-        Waiting { inbox, op, answered: false }.answer(answer).await
+    ) -> Result<OpResult, SendError> {
+        let commands = &self.shared().commands;
+        let make = |op| app::SendRequest {
+            op: Some(op),
+            message,
+            try_only: false,
+            deadline: None,
+            sync: None,
+        };
+        let (op, answer) = commands.call(line, cost, make).ok_or(SendError::Closed)?;
+        Waiting { commands, op, answered: false }.answer(answer).await
     }
 
     /// The destination of a message that enters without an answer, if it is no member: nobody
     /// would hear that the stack refused it.
-    fn stranger(&self, line: Line, message: &Message) -> Option<Address> {
-        let to = message.dest().filter(|_| line == Line::Free)?;
+    fn stranger(&self, line: QueueId, message: &Message) -> Option<Address> {
+        let to = message.dest().filter(|_| line == QueueId::Free)?;
         (self.is_open() && !self.view().contains(to)).then_some(to)
     }
 
     pub(crate) fn waiting(&self, op: OpId) -> Waiting<'_> {
-        Waiting { inbox: &self.shared().inbox, op, answered: false }
+        Waiting { commands: &self.shared().commands, op, answered: false }
     }
 
     /// Sends if that is possible without waiting; otherwise gives the message back and says who
@@ -154,9 +162,9 @@ impl Channel {
             return Err(SendError::NotMember(stranger).into());
         }
         if self.shared().is_outside() {
-            return Err(match self.primacy() {
-                Some(Primacy::No) => SendError::NotPrimary.into(),
-                Some(Primacy::Unknown | Primacy::Yes) | None => {
+            return Err(match self.primary_status() {
+                Some(PrimaryStatus::No) => SendError::NotPrimary.into(),
+                Some(PrimaryStatus::Unknown | PrimaryStatus::Yes) | None => {
                     TrySendError::NoCredits { blocked_on: None, message: Box::new(message) }
                 }
             });
@@ -167,7 +175,7 @@ impl Channel {
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }
-        match self.shared().inbox.attempt(line, message, cost, true) {
+        match self.shared().commands.attempt(line, message, cost, true) {
             Attempt::Admitted => Ok(()),
             Attempt::Closed => Err(SendError::Closed.into()),
             Attempt::NoCredit(_, blocked_on) => {

@@ -2,11 +2,13 @@
 
 use super::Channel;
 use super::send::{line_of, refusal};
+use crate::command_queue::Request;
 use crate::error::SendError;
-use crate::inbox::Request;
 use crate::{Address, Message};
-use rgroups_core::app::{self, SyncEnd as CoreEnd};
-use rgroups_core::{SendRefusal, SendResult};
+use rgroups_core::stack::app::{
+    SyncEnd as CoreEnd, {self},
+};
+use rgroups_core::{OpResult, SendRefusal};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -14,7 +16,7 @@ pub use rgroups_core::SyncLevel;
 
 /// What a synchronous send waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sync {
+pub struct AckOptions {
     /// What counts as received. Default: the application has consumed it.
     pub level: SyncLevel,
     /// How long to wait, counted from the call; `None`: for ever (but never for members that leave,
@@ -25,7 +27,7 @@ pub struct Sync {
     pub to: Option<Vec<Address>>,
 }
 
-impl Default for Sync {
+impl Default for AckOptions {
     fn default() -> Self {
         Self { level: SyncLevel::OnDeliver, timeout: Some(Duration::from_secs(10)), to: None }
     }
@@ -110,27 +112,27 @@ impl Channel {
     pub async fn send_and_wait(
         &self,
         message: Message,
-        sync: Sync,
+        sync: AckOptions,
     ) -> Result<SyncOutcome, SendError> {
-        let inbox = &self.shared().inbox;
+        let commands = &self.shared().commands;
         let (line, cost) = line_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
         let message = message.into_sent()?;
-        let make = |op| app::Send {
+        let make = |op| app::SendRequest {
             op: Some(op),
             message,
             try_only: false,
             deadline,
-            sync: Some(app::Sync {
+            sync: Some(app::AckOptions {
                 level: sync.level,
                 timeout: sync.timeout,
                 to: sync.to.map(|to| to.into_iter().map(|a| a.0).collect()),
             }),
         };
-        let (op, answer) = inbox.call(line, cost, make).ok_or(SendError::Closed)?;
+        let (op, answer) = commands.call(line, cost, make).ok_or(SendError::Closed)?;
         match self.waiting(op).answer(answer).await? {
-            SendResult::Synced(o) => Ok(o.into()),
-            SendResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
+            OpResult::Synced(o) => Ok(o.into()),
+            OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
                 acknowledged: Vec::new(),
                 left: Vec::new(),
                 missing: by.into_iter().map(Address).collect(),
@@ -139,7 +141,7 @@ impl Channel {
                 not_receiving: Vec::new(),
                 end: SyncEnd::NotSent,
             }),
-            SendResult::Refused(r) => Err(refusal(r)),
+            OpResult::Refused(r) => Err(refusal(r)),
             // Sent, and the stack has nothing that counts acknowledgements.
             _ => Err(SendError::NoRsvp),
         }
@@ -165,10 +167,10 @@ impl Channel {
         let (reply, answer) = oneshot::channel();
         let by = timeout.map(|t| self.shared().clock.now() + t);
         let ask = |op| Request::Flush { op, by, reply };
-        let op = self.shared().inbox.ask(ask).ok_or(SendError::Closed)?;
+        let op = self.shared().commands.ask(ask).ok_or(SendError::Closed)?;
         match self.waiting(op).answer(answer).await? {
-            SendResult::Synced(o) => Ok(o.into()),
-            SendResult::Refused(r) => Err(refusal(r)),
+            OpResult::Synced(o) => Ok(o.into()),
+            OpResult::Refused(r) => Err(refusal(r)),
             _ => Err(SendError::NoRsvp),
         }
     }

@@ -1,15 +1,19 @@
 //! From elements to a stack plan: which protocols, with which values, and where each came from.
 
-use super::bind_rule;
-use super::idle::{self, Fate};
-use super::names::{self, Standing};
-use super::nested;
-use super::property::{self, Properties, Unclosed};
+use super::ignored_attributes::{
+    Fate, {self},
+};
+use super::names::{
+    Standing, {self},
+};
+use super::property::{
+    Properties, Unclosed, {self},
+};
 use super::source::{Attribute, Element, Form, Session, Span, Text};
-use super::units;
-use rgroups_core::attributes::{AttrInfo, AttrValue, Attributes, nearest};
-use rgroups_core::bind_addr::BindAddr;
+use super::{bind_rule, nested, units};
 use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, StackPlan};
+use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
+use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -154,7 +158,7 @@ impl<'a> Assembler<'a> {
         let index =
             self.out.plan.protocols.iter().position(|p| p.name().eq_ignore_ascii_case(name));
         let Some(i) = index else {
-            if name.eq_ignore_ascii_case("ENTRY") {
+            if name.eq_ignore_ascii_case("ADMISSION") {
                 return self.set_entry(attribute);
             }
             let names = self.out.plan.protocols.iter().map(ProtocolConfig::name);
@@ -173,7 +177,8 @@ impl<'a> Assembler<'a> {
     }
 
     fn set_entry(&mut self, attribute: &Attribute) {
-        if let Err(e) = self.out.plan.set("ENTRY", &attribute.name.text, &attribute.value.text) {
+        if let Err(e) = self.out.plan.set("ADMISSION", &attribute.name.text, &attribute.value.text)
+        {
             self.session.error("RG0101", attribute.name.at, e.to_string());
         }
     }
@@ -182,7 +187,7 @@ impl<'a> Assembler<'a> {
         let protocol = config.name();
         let is_transport = config.transport().is_some();
         let Some(settings) = config.attributes_mut() else { return };
-        let name = idle::renamed(&attribute.name.text);
+        let name = ignored_attributes::renamed(&attribute.name.text);
         let Some(value) = self.value(written, attribute) else { return };
         // Diagnostics are a component of the transport, with settings of their own.
         let diag = name.strip_prefix(DIAG_PREFIX).filter(|_| is_transport);
@@ -313,8 +318,8 @@ impl<'a> Assembler<'a> {
     ) {
         let (name, at) = (attribute.name.text.as_str(), attribute.name.at);
         let what = format!("{written}.{name}");
-        let Some(i) = idle::find(protocol, name) else {
-            let mut names: Vec<&str> = idle::names(protocol).collect();
+        let Some(i) = ignored_attributes::find(protocol, name) else {
+            let mut names: Vec<&str> = ignored_attributes::names(protocol).collect();
             names.extend(known);
             let near = nearest(name, names.into_iter());
             let message = format!("unknown attribute {name:?} in <{written}>");
@@ -425,10 +430,12 @@ pub(super) fn with_defaults_of_jgroups(mut config: ProtocolConfig) -> ProtocolCo
     config
 }
 
-fn expected(e: &rgroups_core::attributes::AttrError, kind: &str) -> String {
+fn expected(e: &rgroups_core::types::attributes::AttrError, kind: &str) -> String {
     match e {
-        rgroups_core::attributes::AttrError::BadValue { expected, .. } => (*expected).to_owned(),
-        rgroups_core::attributes::AttrError::Unknown { .. } => kind.to_owned(),
+        rgroups_core::types::attributes::AttrError::BadValue { expected, .. } => {
+            (*expected).to_owned()
+        }
+        rgroups_core::types::attributes::AttrError::Unknown { .. } => kind.to_owned(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Rules for the address to bind to, as text: only their form is checked here; which address they
 //! mean is found out when a member binds.
 
-use rgroups_core::attributes::nearest;
+use rgroups_core::types::attributes::nearest;
 use std::net::IpAddr;
 
 /// Words that stand for the first address of a kind.

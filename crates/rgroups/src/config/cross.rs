@@ -1,16 +1,16 @@
 //! What does not fit together, with the places of what is concerned.
 
 use super::assemble::Assembly;
-use super::report::{Finding, Severity};
+use super::report::{Diagnostic, Severity};
 use super::source::{Session, Span};
-use rgroups_core::Service;
+use rgroups_core::Facility;
 use rgroups_core::plan::{PlanProblem, ProtocolConfig};
 use std::collections::BTreeMap;
 
 /// Checks the whole stack.
 pub(super) fn check(session: &mut Session, made: &Assembly) {
     let problems = made.plan.validate();
-    let mut missing: BTreeMap<Service, Vec<(&'static str, bool)>> = BTreeMap::new();
+    let mut missing: BTreeMap<Facility, Vec<(&'static str, bool)>> = BTreeMap::new();
     for problem in &problems {
         if let PlanProblem::Missing { protocol, service, below } = problem {
             missing.entry(*service).or_default().push((protocol, *below));
@@ -20,7 +20,7 @@ pub(super) fn check(session: &mut Session, made: &Assembly) {
     }
     for (service, needy) in missing {
         // Without any transport there is one report of that.
-        let told = service == Service::Transport && made.plan.transport().is_none();
+        let told = service == Facility::Transport && made.plan.transport().is_none();
         if !told && !made.incomplete {
             lacking(session, made, service, &needy);
         }
@@ -41,7 +41,7 @@ fn follows(made: &Assembly, problem: &PlanProblem, all: &[PlanProblem]) -> bool 
     }
 }
 
-fn lacking(session: &mut Session, made: &Assembly, service: Service, needy: &[(&str, bool)]) {
+fn lacking(session: &mut Session, made: &Assembly, service: Facility, needy: &[(&str, bool)]) {
     let Some((protocol, below)) = needy.first() else { return };
     let side = if *below { "below" } else { "above" };
     let message = format!("{protocol} needs {} {side} it", words(service));
@@ -125,7 +125,7 @@ fn at<'a>(
     code: &'static str,
     message: String,
     other: Option<(&str, Span)>,
-) -> &'a mut Finding {
+) -> &'a mut Diagnostic {
     let beside = match (place, other) {
         (Some(p), Some((name, o))) => session.beside(name, o, p),
         _ => String::new(),
@@ -182,32 +182,32 @@ fn settings(session: &mut Session, made: &Assembly, what: &str, is_error: bool) 
 }
 
 /// Which protocols offer a service.
-fn providers(service: Service) -> Vec<&'static str> {
+fn providers(service: Facility) -> Vec<&'static str> {
     let all = ProtocolConfig::all();
     let offers = |p: &&ProtocolConfig| p.build().spec().provides.contains(&service);
     all.iter().filter(offers).map(ProtocolConfig::name).collect()
 }
 
-fn words(service: Service) -> String {
+fn words(service: Facility) -> String {
     let name = match service {
-        Service::Transport => "a transport",
-        Service::Discovery => "discovery",
-        Service::MergeDetection => "detection of partitions",
-        Service::FailureDetection => "failure detection",
-        Service::Verification => "verification of suspects",
-        Service::ReliableMulticast => "reliable multicasts",
-        Service::ReliableUnicast => "reliable unicasts",
-        Service::Stability => "stability of messages",
-        Service::Membership => "membership",
-        Service::MulticastCredits => "flow control of multicasts",
-        Service::UnicastCredits => "flow control of unicasts",
-        Service::Fragmentation => "fragmentation",
-        Service::SyncSends => "acknowledged sends",
-        Service::Faults => "faults",
-        Service::Barrier => "a barrier",
-        Service::StateTransfer => "state transfer",
-        Service::PrimaryViews => "agreement on primary views",
-        Service::TotalOrder => "total order of multicasts",
+        Facility::Transport => "a transport",
+        Facility::Discovery => "discovery",
+        Facility::MergeDetection => "detection of partitions",
+        Facility::FailureDetection => "failure detection",
+        Facility::Verification => "verification of suspects",
+        Facility::ReliableMulticast => "reliable multicasts",
+        Facility::ReliableUnicast => "reliable unicasts",
+        Facility::Stability => "stability of messages",
+        Facility::Membership => "membership",
+        Facility::MulticastCredits => "flow control of multicasts",
+        Facility::UnicastCredits => "flow control of unicasts",
+        Facility::Fragmentation => "fragmentation",
+        Facility::SyncSends => "acknowledged sends",
+        Facility::Faults => "faults",
+        Facility::Barrier => "a barrier",
+        Facility::StateTransfer => "state transfer",
+        Facility::PrimaryViews => "agreement on primary views",
+        Facility::TotalOrder => "total order of multicasts",
         // Services that are added before they have words here.
         #[allow(unreachable_patterns)]
         other => return format!("{other:?}"),

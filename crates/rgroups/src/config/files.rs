@@ -1,10 +1,8 @@
 //! Finds and reads files, and the files they include.
 
-use super::nested;
-use super::presets;
 use super::property::{Properties, Unclosed};
 use super::source::{Attribute, Element, Form, Session, Source, Span, Text};
-use super::{toml, xml};
+use super::{nested, presets, toml, xml};
 use rgroups_core::plan::ProtocolConfig;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -154,10 +152,10 @@ fn override_in(elements: &mut [Element], attribute: &Attribute) {
     let knows = |e: &Element| {
         e.attribute(name).is_some() || {
             let protocol = super::names::plain(&e.name.text);
-            let here = super::idle::renamed(name);
+            let here = super::ignored_attributes::renamed(name);
             let read = ProtocolConfig::named(protocol)
                 .is_some_and(|c| c.attributes().is_some_and(|a| a.show(here).is_some()));
-            read || super::idle::find(protocol, name).is_some()
+            read || super::ignored_attributes::find(protocol, name).is_some()
         }
     };
     let mut known: Vec<usize> = (0..elements.len()).filter(|i| knows(&elements[*i])).collect();

@@ -1,7 +1,9 @@
 //! Loads configurations: files, texts and presets, with properties and settings on top.
 
 use super::assemble::{Assembler, Assembly};
-use super::files::{self, Files};
+use super::files::{
+    Files, {self},
+};
 use super::property::Properties;
 use super::report::{ConfigReport, Severity};
 use super::source::{Attribute, Element, Form, Session};

@@ -2,14 +2,14 @@
 //!
 //! A file passes through [`files`] (which finds it and what it includes), [`xml`] or [`toml`] (text to
 //! elements with places), [`assemble`] (elements to a plan; [`property`], [`units`], [`names`] and
-//! [`idle`] say what the words mean) and [`cross`] (what does not fit together). All of them report
+//! [`ignored_attributes`] say what the words mean) and [`cross`] (what does not fit together). All of them report
 //! into one [`source::Session`], which ends as a [`ConfigReport`].
 
 mod assemble;
 mod bind_rule;
 mod cross;
 mod files;
-mod idle;
+mod ignored_attributes;
 mod load;
 mod names;
 mod nested;
@@ -24,19 +24,21 @@ mod xml;
 
 pub use load::ConfigLoader;
 pub use presets::presets;
-pub use report::{ConfigReport, Finding, Place, Severity};
+pub use report::{ConfigReport, Diagnostic, Location, Severity};
 pub use write::StackFile;
 
 use crate::error::{ConfigError, ConnectError};
-use crate::net::beacon::BeaconPlan;
-use crate::net::bind::{self, BindChoice, IpVersion, choose_bind_addr};
+use crate::net::bind::{
+    BindChoice, IpVersion, choose_bind_addr, {self},
+};
+use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
 use crate::net::udp::UdpPlan;
 use crate::net::{Endpoint, External, MonitorPlan, NetPlan};
-use rgroups_core::attributes::{AttrError, Attributes, nearest};
-use rgroups_core::bind_addr::BindAddr;
 use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
 use rgroups_core::protocols::transport::TransportConfig;
+use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
+use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -228,8 +230,8 @@ impl Config {
         const NAMES: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
         let known = NAMES.into_iter().find(|n| n.eq_ignore_ascii_case(name));
         let Some(config) = known.and_then(ProtocolConfig::named) else {
-            let suggestion =
-                rgroups_core::attributes::nearest(name, NAMES.into_iter()).map(str::to_owned);
+            let suggestion = rgroups_core::types::attributes::nearest(name, NAMES.into_iter())
+                .map(str::to_owned);
             return Err(ConfigError::UnknownProtocol { protocol: name.to_owned(), suggestion });
         };
         let old = self.plan.protocols.iter_mut().find(|p| NAMES.contains(&p.name()));
@@ -362,8 +364,9 @@ impl Config {
 
     /// What the driver must bind for this configuration.
     pub(crate) fn net_plan(&self, connect_timeout: Duration) -> Result<NetPlan, ConnectError> {
-        let size =
-            |s: rgroups_core::attributes::ByteSize| usize::try_from(s.0).unwrap_or(usize::MAX);
+        let size = |s: rgroups_core::types::attributes::ByteSize| {
+            usize::try_from(s.0).unwrap_or(usize::MAX)
+        };
         let choice = self.bind_choice()?;
         let place = choice.as_ref().map(bind::Place::from);
         let endpoint = match (self.plan.transport(), place) {
@@ -398,13 +401,13 @@ impl Config {
 
     /// The sockets of MPING, if the stack has it; on the transport's interface unless another one
     /// is asked for.
-    fn beacon(&self, transport: bind::Place) -> Result<Option<BeaconPlan>, ConnectError> {
+    fn beacon(&self, transport: bind::Place) -> Result<Option<MpingPlan>, ConnectError> {
         let Some(ProtocolConfig::Mping(c)) = self.plan.find("MPING") else { return Ok(None) };
         let place = match &c.bind_addr {
             Some(asked) => bind::Place::from(&self.choose(Some(asked))?),
             None => transport,
         };
-        Ok(Some(BeaconPlan { place, group: c.group(place.ip), ttl: c.ip_ttl }))
+        Ok(Some(MpingPlan { place, group: c.group(place.ip), ttl: c.ip_ttl }))
     }
 
     /// Where a member looks for others, in words. `place`: where it is itself.

@@ -1,8 +1,8 @@
 //! Names of protocols: those that exist here, those that stand for one that does, and those that
 //! JGroups has and this does not.
 
-use rgroups_core::attributes::nearest;
 use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::types::attributes::nearest;
 
 /// What a name in a file means here.
 #[derive(Clone, Debug)]

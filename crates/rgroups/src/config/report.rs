@@ -28,7 +28,7 @@ impl Severity {
 
 /// A place in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     /// The file, as it was named; `-D` for definitions of the command line.
     pub file: String,
     /// The line, from 1.
@@ -37,7 +37,7 @@ pub struct Place {
     pub column: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
@@ -54,12 +54,12 @@ pub(super) struct Excerpt {
 
 /// Something wrong, doubtful or worth knowing about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct Diagnostic {
     pub(super) severity: Severity,
     pub(super) code: &'static str,
     pub(super) jgrp: Option<&'static str>,
     pub(super) message: String,
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<Location>,
     pub(super) excerpt: Option<Excerpt>,
     pub(super) label: String,
     pub(super) beside: String,
@@ -68,7 +68,7 @@ pub struct Finding {
     pub(super) rank: (usize, usize),
 }
 
-impl Finding {
+impl Diagnostic {
     /// How much it matters.
     #[must_use]
     pub fn severity(&self) -> Severity {
@@ -95,7 +95,7 @@ impl Finding {
 
     /// Where it is.
     #[must_use]
-    pub fn place(&self) -> Option<&Place> {
+    pub fn place(&self) -> Option<&Location> {
         self.place.as_ref()
     }
 
@@ -153,7 +153,7 @@ impl Finding {
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write(f)
     }
@@ -162,11 +162,11 @@ impl fmt::Display for Finding {
 /// All that was found about a configuration, errors first, each kind in the order of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigReport {
-    findings: Vec<Finding>,
+    findings: Vec<Diagnostic>,
 }
 
 impl ConfigReport {
-    pub(super) fn new(mut findings: Vec<Finding>) -> Self {
+    pub(super) fn new(mut findings: Vec<Diagnostic>) -> Self {
         findings.sort_by_key(|f| (f.severity, f.rank));
         findings.dedup();
         Self { findings }
@@ -174,7 +174,7 @@ impl ConfigReport {
 
     /// Everything.
     #[must_use]
-    pub fn findings(&self) -> &[Finding] {
+    pub fn findings(&self) -> &[Diagnostic] {
         &self.findings
     }
 

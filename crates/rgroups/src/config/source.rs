@@ -1,6 +1,6 @@
 //! The texts that a configuration comes from, and places in them.
 
-use super::report::{Excerpt, Finding, Place, Severity};
+use super::report::{Diagnostic, Excerpt, Location, Severity};
 use std::path::PathBuf;
 
 /// At most so many findings are kept.
@@ -68,7 +68,7 @@ impl Element {
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) sources: Vec<Source>,
-    findings: Vec<Finding>,
+    findings: Vec<Diagnostic>,
 }
 
 impl Session {
@@ -83,7 +83,7 @@ impl Session {
         code: &'static str,
         at: Span,
         message: impl Into<String>,
-    ) -> &mut Finding {
+    ) -> &mut Diagnostic {
         self.report(Severity::Error, code, Some(at), message.into())
     }
 
@@ -92,7 +92,7 @@ impl Session {
         code: &'static str,
         at: Span,
         message: impl Into<String>,
-    ) -> &mut Finding {
+    ) -> &mut Diagnostic {
         self.report(Severity::Warning, code, Some(at), message.into())
     }
 
@@ -101,7 +101,7 @@ impl Session {
         code: &'static str,
         at: Span,
         message: impl Into<String>,
-    ) -> &mut Finding {
+    ) -> &mut Diagnostic {
         self.report(Severity::Note, code, Some(at), message.into())
     }
 
@@ -111,12 +111,12 @@ impl Session {
         code: &'static str,
         at: Option<Span>,
         message: String,
-    ) -> &mut Finding {
+    ) -> &mut Diagnostic {
         let rank = at.map_or((usize::MAX, 0), |s| (s.source, s.start));
         let (place, excerpt) = at.map_or((None, None), |s| self.locate(s));
         // Whoever has so many mistakes reads the first ones.
         self.findings.truncate(MAX_FINDINGS - 1);
-        self.findings.push(Finding {
+        self.findings.push(Diagnostic {
             severity,
             code,
             jgrp: None,
@@ -132,11 +132,11 @@ impl Session {
         &mut self.findings[last]
     }
 
-    pub(super) fn findings(&self) -> &[Finding] {
+    pub(super) fn findings(&self) -> &[Diagnostic] {
         &self.findings
     }
 
-    pub(super) fn into_findings(self) -> Vec<Finding> {
+    pub(super) fn into_findings(self) -> Vec<Diagnostic> {
         self.findings
     }
 
@@ -167,7 +167,7 @@ impl Session {
         }
     }
 
-    fn locate(&self, at: Span) -> (Option<Place>, Option<Excerpt>) {
+    fn locate(&self, at: Span) -> (Option<Location>, Option<Excerpt>) {
         let source = &self.sources[at.source];
         let before = &source.text[..at.start];
         let line_start = before.rfind('\n').map_or(0, |i| i + 1);
@@ -178,7 +178,7 @@ impl Session {
         let width = source.text[at.start..end].chars().count();
         let printable = |c: char| if c.is_control() { ' ' } else { c };
         let excerpt = Excerpt { line: line.chars().map(printable).collect(), width };
-        let place = Place { file: source.name.clone(), line: self.line(at), column };
+        let place = Location { file: source.name.clone(), line: self.line(at), column };
         (Some(place), Some(excerpt))
     }
 }

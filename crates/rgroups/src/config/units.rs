@@ -1,7 +1,7 @@
 //! What values mean. XML files mean what they mean to JGroups, oddities included, and a warning
 //! says so where that is hardly what was meant; elsewhere units are exact.
 
-use rgroups_core::attributes::{AttrValue, ByteSize};
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
 use std::net::SocketAddr;
 use std::time::Duration;
 

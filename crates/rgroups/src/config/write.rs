@@ -3,10 +3,10 @@
 use super::assemble::with_defaults_of_jgroups;
 use super::load::ConfigLoader;
 use super::source::{Attribute, Element, Form, Session};
-use super::{Config, idle, names, units};
+use super::{Config, ignored_attributes, names, units};
 use crate::error::ConfigError;
-use rgroups_core::attributes::{AttrInfo, AttrValue, Attributes, ByteSize};
 use rgroups_core::plan::{DIAG_PREFIX, DiagConfig, ProtocolConfig};
+use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, ByteSize};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
@@ -45,7 +45,8 @@ impl ConfigLoader {
 fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: bool) -> Entry {
     let protocol = names::plain(&e.name.text);
     let written = |a: &Attribute| {
-        let name = if is_protocol { idle::of_jgroups(&a.name.text) } else { &a.name.text };
+        let name =
+            if is_protocol { ignored_attributes::of_jgroups(&a.name.text) } else { &a.name.text };
         let form = session.sources[a.value.at.source].form;
         let (xml, toml) = both_forms(loader, kind(protocol, name), form, &a.value.text);
         Written { name: name.to_owned(), xml, toml }
@@ -61,7 +62,7 @@ fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: boo
 fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
     let config = ProtocolConfig::named(protocol)?;
     let attributes = config.attributes()?.list();
-    attributes.iter().find(|a| a.name == idle::renamed(attribute)).map(|a| a.kind)
+    attributes.iter().find(|a| a.name == ignored_attributes::renamed(attribute)).map(|a| a.kind)
 }
 
 /// A value that means in both forms what it means in the one it was written in.
@@ -202,7 +203,7 @@ impl Config {
             } else {
                 shown.clone()
             };
-            let written = idle::of_jgroups(info.name).to_owned();
+            let written = ignored_attributes::of_jgroups(info.name).to_owned();
             attributes.push(Written { name: written, xml, toml: shown });
         }
         if config.transport().is_some() {

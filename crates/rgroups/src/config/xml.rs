@@ -3,7 +3,7 @@
 //! where it can, so that all of them are reported.
 
 use super::source::{Attribute, Element, Session, Span, Text};
-use rgroups_core::attributes::nearest;
+use rgroups_core::types::attributes::nearest;
 
 /// Elements inside elements, so deep.
 const MAX_DEPTH: usize = 32;
@@ -405,7 +405,7 @@ mod tests {
         });
         let root = parse(&mut session, source);
         let findings = session.into_findings();
-        let line = |f: &super::super::report::Finding| {
+        let line = |f: &super::super::report::Diagnostic| {
             let p = f.place().expect("placed");
             format!("{}:{} {}", p.line, p.column, f.message())
         };

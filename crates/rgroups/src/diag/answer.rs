@@ -3,7 +3,7 @@
 use super::request::Request;
 use crate::config::Config;
 use crate::shared::Shared;
-use crate::stats::{Credit, Heard, Inspection, Stats, Window};
+use crate::stats::{Credit, ForeignTraffic, Inspection, Stats, Window};
 use crate::view::View;
 use rgroups_core::plan::ProtocolConfig;
 use std::net::SocketAddr;
@@ -335,11 +335,11 @@ impl Snapshot<'_> {
     /// What was heard of others.
     fn heard(&self) -> String {
         let i = &self.inspection;
-        let one = |h: &Heard| {
+        let one = |h: &ForeignTraffic| {
             let from = h.from.map(|a| format!(" from {a}")).unwrap_or_default();
             format!("{} ({} times, {:.0} s ago{from})", h.what, h.times, h.ago.as_secs_f64())
         };
-        let all = |list: &[Heard]| list.iter().map(one).collect::<Vec<_>>().join(", ");
+        let all = |list: &[ForeignTraffic]| list.iter().map(one).collect::<Vec<_>>().join(", ");
         format!(
             "clusters_heard={}\nversions_heard={}\noutsiders_heard={}\ngarbage_heard={}",
             all(&i.clusters_heard),

@@ -10,8 +10,8 @@ mod answer;
 mod request;
 mod sockets;
 
+use crate::command_queue::Request as Inside;
 use crate::config::Config;
-use crate::inbox::Request as Inside;
 use crate::shared::{Ended, Shared};
 use crate::stats::Inspection;
 use answer::Snapshot;
@@ -123,7 +123,7 @@ impl Subject {
     /// Asks the driver. Not for ever: the driver waits for this thread when it ends.
     fn inspect(&self, shared: &Shared) -> Option<Inspection> {
         let (reply, mut answer) = oneshot::channel();
-        if !shared.inbox.push(Inside::Inspect(reply)) {
+        if !shared.commands.push(Inside::Inspect(reply)) {
             return None;
         }
         let end = Instant::now() + PATIENCE;

@@ -1,14 +1,14 @@
 //! Calls that wait for the stack's answer.
 
-use crate::inbox::{Line, Replies, Reply};
-use rgroups_core::{OpId, SendResult};
+use crate::command_queue::{QueueId, Replies, Reply};
+use rgroups_core::{OpId, OpResult};
 use std::collections::{BTreeMap, HashMap};
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
 struct Call {
-    line: Line,
-    reply: Option<oneshot::Sender<SendResult>>,
+    line: QueueId,
+    reply: Option<oneshot::Sender<OpResult>>,
 }
 
 /// The calls of one member.
@@ -16,21 +16,21 @@ struct Call {
 pub(crate) struct Calls {
     open: HashMap<OpId, Call>,
     answers: Vec<Reply>,
-    answered: BTreeMap<Line, u32>,
+    answered: BTreeMap<QueueId, u32>,
 }
 
 impl Calls {
     pub(crate) fn open(
         &mut self,
         op: OpId,
-        line: Line,
-        reply: Option<oneshot::Sender<SendResult>>,
+        line: QueueId,
+        reply: Option<oneshot::Sender<OpResult>>,
     ) {
         self.open.insert(op, Call { line, reply });
     }
 
     /// The stack answered; the caller is told by [`Calls::reply`].
-    pub(crate) fn resolve(&mut self, op: OpId, result: SendResult) {
+    pub(crate) fn resolve(&mut self, op: OpId, result: OpResult) {
         let Some(call) = self.open.remove(&op) else { return };
         *self.answered.entry(call.line).or_default() += 1;
         if let Some(reply) = call.reply {
@@ -39,7 +39,7 @@ impl Calls {
     }
 
     /// As [`Calls::resolve`], of a call that is in no line.
-    pub(crate) fn answer(&mut self, reply: oneshot::Sender<SendResult>, result: SendResult) {
+    pub(crate) fn answer(&mut self, reply: oneshot::Sender<OpResult>, result: OpResult) {
         self.answers.push((reply, result));
     }
 
@@ -49,7 +49,7 @@ impl Calls {
     }
 
     /// How many calls of each line were answered since the last time.
-    pub(crate) fn take_answered(&mut self) -> BTreeMap<Line, u32> {
+    pub(crate) fn take_answered(&mut self) -> BTreeMap<QueueId, u32> {
         std::mem::take(&mut self.answered)
     }
 

@@ -1,7 +1,7 @@
 //! Who is to be told that a lock is lost.
 
 use rgroups_core::OpId;
-use rgroups_core::protocols::lock::LockLoss;
+use rgroups_core::services::lock::LockLoss;
 use std::collections::HashMap;
 use tokio::sync::watch;
 

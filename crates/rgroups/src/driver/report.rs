@@ -3,10 +3,13 @@
 use crate::Address;
 use crate::error::CloseError;
 use crate::shared::Shared;
-use crate::stats::{Credit, Heard, Inspection, Stability, Suspicion, Window};
-use rgroups_core::event::CreditAccount;
+use crate::stats::{Credit, ForeignTraffic, Inspection, Stability, Suspicion, Window};
 use rgroups_core::node::Node;
-use rgroups_core::{self as core, Answer, DropReason, Pool, Query, Time, strangers};
+use rgroups_core::stack::event::CreditAccount;
+use rgroups_core::types::foreign_traffic;
+use rgroups_core::{
+    Answer, DropReason, Pool, Query, Time, {self as core},
+};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use std::time::Duration;
 pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
     let stack = node.stack();
     let strangers = stack.strangers();
-    let heard = |what: String, h: &strangers::Heard| Heard {
+    let heard = |what: String, h: &foreign_traffic::ForeignTraffic| ForeignTraffic {
         what,
         times: h.times,
         ago: now.since(h.last),
@@ -148,7 +151,7 @@ pub(crate) fn blocked(
         n => format!(" ({n} like it in the last {} s)", within.as_secs()),
     };
     if by.contains(&shared.local) {
-        let why = match shared.outbox.gauges().2 {
+        let why = match shared.events.gauges().2 {
             0 => "it has nothing unread, but holds messages until a view, a merge or a state \
                   transfer is complete"
                 .to_owned(),
@@ -187,7 +190,7 @@ pub(crate) fn blocked(
 }
 
 /// Says that survivors may differ in the last messages of former members.
-pub(crate) fn tail_unknown(shared: &Shared, of: &[Address]) {
+pub(crate) fn flush_incomplete(shared: &Shared, of: &[Address]) {
     let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     tracing::warn!(
         cluster,
@@ -237,18 +240,22 @@ pub(crate) fn suspected(shared: &Shared, s: &core::Suspicion) {
 }
 
 /// Says what is known of the view.
-pub(crate) fn primacy(shared: &Shared, view: core::ViewId, primacy: core::Primacy) {
+pub(crate) fn primary_status(
+    shared: &Shared,
+    view: core::ViewId,
+    primary_status: core::PrimaryStatus,
+) {
     let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let view = view.id;
-    match primacy {
-        core::Primacy::Yes => {
+    match primary_status {
+        core::PrimaryStatus::Yes => {
             tracing::info!(cluster, member, view, "the view is the primary one");
         }
-        core::Primacy::No => {
+        core::PrimaryStatus::No => {
             let code = "RG0306";
             tracing::warn!(cluster, member, code, view, "the view is not the primary one");
         }
-        core::Primacy::Unknown => {
+        core::PrimaryStatus::Unknown => {
             tracing::info!(cluster, member, view, "whether the view is primary is not known");
         }
     }
@@ -267,7 +274,7 @@ pub(crate) fn primary_rules_differ(shared: &Shared, other: Address) {
 }
 
 /// Says that messages of `of` are kept no longer than until they are delivered.
-pub(crate) fn kept_no_longer(shared: &Shared, of: Address) {
+pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
     let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     tracing::warn!(
         cluster,

@@ -1,6 +1,6 @@
 //! States that are being fetched and given.
 
-use crate::outbox::Item;
+use crate::event_queue::Item;
 use crate::shared::Shared;
 use crate::state::{Fetched, Form, Inflow, Outlet, fetch_from_socket};
 use bytes::Bytes;

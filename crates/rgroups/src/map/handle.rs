@@ -1,13 +1,13 @@
 //! What programs use.
 
-use super::copy::MapCopy;
+use super::replica::MapReplica;
 use super::{Changes, Item, MapError};
 use crate::channel::ChannelBuilder;
 use crate::error::CloseError;
 use crate::rpc::{CallOptions, Dispatcher, Responses, Targets};
 use crate::{Channel, ObjectValue};
-use rgroups_core::map::{Change, Commit, Next, Undone};
-use rgroups_core::rpc::{Ask, Row};
+use rgroups_core::services::map::{Change, Commit, Next, Undone};
+use rgroups_core::services::rpc::{Invocation, MemberResponse};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct Map<K, V> {
 
 struct Inner {
     rpc: Dispatcher,
-    copy: Arc<MapCopy>,
+    copy: Arc<MapReplica>,
     timeout: Duration,
 }
 
@@ -40,7 +40,7 @@ impl<K, V> Clone for Map<K, V> {
 
 impl<K, V> fmt::Debug for Map<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = self.inner.copy.read(rgroups_core::map::Replica::len);
+        let entries = self.inner.copy.read(rgroups_core::services::map::Replica::len);
         f.debug_struct("Map").field("entries", &entries).finish_non_exhaustive()
     }
 }
@@ -82,7 +82,7 @@ impl<K: Item, V: Item> MapBuilder<K, V> {
         let mut made = None;
         let (channel, _events, state) = channel
             .connect_prepared(cluster, timeout, |channel| {
-                let copy = MapCopy::start(channel.shared(), &plan, timeout)?;
+                let copy = MapReplica::start(channel.shared(), &plan, timeout)?;
                 channel.shared().keep(Arc::clone(&copy));
                 made = Some((Dispatcher::builder(channel).build(), copy));
                 Ok(())
@@ -127,7 +127,7 @@ impl<K: Item, V: Item> Map<K, V> {
     /// How many keys there are here.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.inner.copy.read(rgroups_core::map::Replica::len)
+        self.inner.copy.read(rgroups_core::services::map::Replica::len)
     }
 
     /// Whether there are none.
@@ -211,8 +211,10 @@ impl<K: Item, V: Item> Map<K, V> {
     /// Has everybody carry a change out. The answer is this member's, which in total order is everybody's.
     async fn change(&self, change: Change) -> Result<ObjectValue, MapError> {
         let what = change.name();
-        let unusable =
-            |why: rgroups_core::map::Unusable| MapError::Unusable { what, why: why.to_string() };
+        let unusable = |why: rgroups_core::services::map::Unusable| MapError::Unusable {
+            what,
+            why: why.to_string(),
+        };
         let Inner { rpc, copy, timeout } = &*self.inner;
         let local = self.channel().address().0;
         let mut commit = Commit::new(local, &change, copy.standing()).map_err(unusable)?;
@@ -220,10 +222,11 @@ impl<K: Item, V: Item> Map<K, V> {
         loop {
             let timeout = timeout.saturating_sub(began.elapsed());
             let options = CallOptions { timeout, ..CallOptions::default() };
-            let rows = match rpc.rows(Targets::All, Ask::Values(commit.call()), options).await {
-                Err(_) if commit.was_carried_out() => return Err(MapError::Uncertain),
-                rows => rows?,
-            };
+            let rows =
+                match rpc.rows(Targets::All, Invocation::Values(commit.call()), options).await {
+                    Err(_) if commit.was_carried_out() => return Err(MapError::Uncertain),
+                    rows => rows?,
+                };
             if let Next::End(end) = commit.ended(&rows, copy.standing()) {
                 return end.map(ObjectValue::from_value).map_err(|why| self.error(why, what, rows));
             }
@@ -231,7 +234,7 @@ impl<K: Item, V: Item> Map<K, V> {
     }
 
     /// What it means that the change `what` has ended so, with these rows of its last call.
-    fn error(&self, why: Undone, what: &str, last: Vec<Row>) -> MapError {
+    fn error(&self, why: Undone, what: &str, last: Vec<MemberResponse>) -> MapError {
         let errors = |rows| {
             let rows = Responses::new(rows, what, |_| Ok(())).into_iter();
             rows.filter_map(|(member, row)| Some((member, row.err()?)))

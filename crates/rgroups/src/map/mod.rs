@@ -32,17 +32,17 @@
 //!   ([`SendError::NotPrimary`](crate::SendError::NotPrimary)), and a merge loses nothing.
 //! - Memory: all entries, in every member. Nothing bounds their number but those who put them.
 
-mod copy;
 mod error;
 mod events;
 mod handle;
 mod item;
+mod replica;
 
-pub(crate) use copy::MapCopy;
 pub use error::MapError;
 pub use events::{Changes, LostEntry, MapEvent};
 pub use handle::{Map, MapBuilder};
 pub use item::Item;
+pub(crate) use replica::MapReplica;
 
 /// A map of JGroups' own values, which Java members share as a `ReplicatedHashMap`: numbers, booleans,
 /// characters, strings and byte arrays. (Java tells byte arrays apart by identity: they are no keys there.)

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use mio::Waker;
 use rgroups_core::node::{Cast, RawEvent};
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
@@ -140,7 +142,7 @@ impl Port {
         out: &mut Vec<RawEvent>,
     ) {
         if std::mem::take(&mut self.alone) {
-            out.push(RawEvent::NobodyThere);
+            out.push(RawEvent::NoHubPeers);
         }
         let mut queue = self.mailbox.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let n = queue.datagrams.len().min(PER_TURN);

@@ -4,21 +4,21 @@
 //! hub, listeners, stream connections. It turns readiness into [`RawEvent`]s and carries out
 //! [`RawOp`]s; it never blocks, and no error of a socket ends it (it counts errors instead).
 
-pub(crate) mod beacon;
 pub(crate) mod bind;
 pub(crate) mod faults;
 pub(crate) mod hub;
 pub(crate) mod mmsg;
+pub(crate) mod mping;
 pub(crate) mod tcp;
 pub(crate) mod tcp_conn;
 #[cfg(test)]
 mod tests;
 pub(crate) mod udp;
 
-use beacon::{Beacon, BeaconPlan};
 use bind::Place;
 use faults::Faults;
 use mio::{Events, Poll, Token, Waker};
+use mping::{MpingPlan, MpingSocket};
 use rgroups_core::node::{Bound, Cast, RawEvent, RawOp};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -65,7 +65,7 @@ pub(crate) struct Net {
     poll: Poll,
     events: Events,
     datagrams: Datagrams,
-    beacon: Option<Beacon>,
+    beacon: Option<MpingSocket>,
     streams: Streams,
     faults: Faults,
     bound: Bound,
@@ -121,7 +121,7 @@ pub(crate) struct NetPlan {
     /// FD_SOCK2, if the stack has it.
     pub(crate) monitor: Option<MonitorPlan>,
     /// The multicasts of MPING, if the stack has it.
-    pub(crate) beacon: Option<BeaconPlan>,
+    pub(crate) beacon: Option<MpingPlan>,
     /// How long a call to a peer may take.
     pub(crate) connect_timeout: Duration,
 }
@@ -172,7 +172,7 @@ impl Net {
             }
         };
         streams.place = Some(place);
-        let beacon = beacon.as_ref().map(|b| Beacon::bind(b, registry)).transpose()?;
+        let beacon = beacon.as_ref().map(|b| MpingSocket::bind(b, registry)).transpose()?;
         let bound = Bound { transport, monitor: streams.monitor_address() };
         Ok(Net {
             events: Events::with_capacity(256),
@@ -243,7 +243,9 @@ impl Net {
             Datagrams::Hub(port) => port.has_input(),
             Datagrams::None => false,
         };
-        datagrams || self.beacon.as_ref().is_some_and(Beacon::has_input) || self.streams.has_input()
+        datagrams
+            || self.beacon.as_ref().is_some_and(MpingSocket::has_input)
+            || self.streams.has_input()
     }
 
     /// Appends a bounded amount of what arrived. Tells whether more may be waiting.

@@ -11,11 +11,13 @@ use bytes::{Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
-use rgroups_core::net::ConnId;
 use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
+use rgroups_core::stack::net::ConnId;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

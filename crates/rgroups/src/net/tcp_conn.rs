@@ -5,7 +5,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
 use rgroups_core::node::Port;
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, IoSlice, Write};
+use std::io::{
+    ErrorKind, IoSlice, Write, {self},
+};
 use std::net::{Shutdown, SocketAddr};
 use std::time::Instant;
 

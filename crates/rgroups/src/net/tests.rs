@@ -2,8 +2,8 @@ use super::tcp::ListenPlan;
 use super::udp::UdpPlan;
 use super::*;
 use bytes::Bytes;
-use rgroups_core::net::ConnId;
 use rgroups_core::node::{Closing, Port};
+use rgroups_core::stack::net::ConnId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: Place = Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };

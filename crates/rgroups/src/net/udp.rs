@@ -7,15 +7,19 @@
 
 use super::bind::Place;
 use super::faults::Faults;
-use super::mmsg::{self, BATCH, Received, Slots};
+use super::mmsg::{
+    BATCH, Received, Slots, {self},
+};
 use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST};
 use bytes::Bytes;
 use mio::net::UdpSocket;
 use mio::{Interest, Registry};
-use rgroups_core::net::without_scope;
 use rgroups_core::node::{Cast, RawEvent};
+use rgroups_core::stack::net::without_scope;
 use socket2::{Domain, Protocol, Socket, Type};
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// System calls per socket and turn: what bounds the input of a turn.

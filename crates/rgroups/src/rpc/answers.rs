@@ -2,7 +2,7 @@
 
 use crate::error::Diagnose;
 use crate::{Address, Flags, SendError};
-use rgroups_core::rpc::{Failure, Reply, Row, Status, Unreachable, Wait};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
 use std::time::Duration;
 
 /// How a call is made.
@@ -98,7 +98,7 @@ pub enum RpcError {
     /// The member has just joined, or come back, and has what the call did as part of the state that it was
     /// given by another one. It did not carry it out, and has no answer.
     #[error("{0} has what the call did with the state that it was given")]
-    InState(Address),
+    CoveredByState(Address),
     /// The member did not carry out the call. It has just fetched a state that lacks the call and
     /// contains later messages of the caller.
     #[error("{0} fetched a state that lacks the call, and did not carry it out")]
@@ -135,7 +135,7 @@ impl Diagnose for RpcError {
             RpcError::Overloaded(_) => "RG0808",
             RpcError::Unreadable(_) => "RG0809",
             RpcError::NotAwaited(_) => "RG0810",
-            RpcError::InState(_) => "RG0811",
+            RpcError::CoveredByState(_) => "RG0811",
             RpcError::Rejected(_) => "RG0812",
             RpcError::MissingFromState(_) => "RG0813",
         }
@@ -157,7 +157,7 @@ impl Diagnose for RpcError {
             | RpcError::Remote { .. }
             | RpcError::Overloaded(_)
             | RpcError::Unreadable(_)
-            | RpcError::InState(_)
+            | RpcError::CoveredByState(_)
             | RpcError::MissingFromState(_)
             | RpcError::Decode { .. }
             | RpcError::Rejected(_)
@@ -176,11 +176,11 @@ pub struct Responses<T> {
 impl<T> Responses<T> {
     /// From what the stack says, each value read by `read`.
     pub(crate) fn new(
-        rows: Vec<Row>,
+        rows: Vec<MemberResponse>,
         method: &str,
         read: impl Fn(Reply) -> Result<T, String>,
     ) -> Self {
-        let one = |row: Row| {
+        let one = |row: MemberResponse| {
             let from = Address(row.member);
             (from, outcome(from, row.status, method, &read))
         };
@@ -263,7 +263,7 @@ fn outcome<T>(
         }
         Status::Failed(Failure::Overloaded) => RpcError::Overloaded(from),
         Status::Failed(Failure::Unreadable) => RpcError::Unreadable(from),
-        Status::Failed(Failure::InState) => RpcError::InState(from),
+        Status::Failed(Failure::CoveredByState) => RpcError::CoveredByState(from),
         Status::Failed(Failure::MissingFromState) => RpcError::MissingFromState(from),
         Status::NoSuchMethod => RpcError::NoSuchMethod { from, method: method.to_owned() },
         Status::Rejected => RpcError::Rejected(from),

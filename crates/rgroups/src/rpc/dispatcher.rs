@@ -5,13 +5,13 @@ use super::service::{Caller, Handler, Place, Service, bytes_of, reply_of, value_
 use super::tasks::Task;
 use super::values::{MethodName, ValueCall};
 use crate::channel::refusal;
+use crate::command_queue::Request;
 use crate::error::SendError;
-use crate::inbox::Request;
 use crate::{Address, Channel, ObjectValue};
 use bytes::Bytes;
-use rgroups_core::rpc::{Ask, Call, Reply, Row};
+use rgroups_core::services::rpc::{Call, Invocation, MemberResponse, Reply};
 use rgroups_core::wire::Method;
-use rgroups_core::{SendRefusal, SendResult};
+use rgroups_core::{OpResult, SendRefusal};
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
@@ -285,7 +285,7 @@ impl Dispatcher {
         options: CallOptions,
     ) -> Result<Responses<T>, RpcError> {
         let args = super::typed::write(&args).map_err(|why| RpcError::Encode { why })?;
-        let ask = Ask::Bytes { method: method.to_owned(), args };
+        let ask = Invocation::Bytes { method: method.to_owned(), args };
         let rows = self.rows(to, ask, options).await?;
         let read = |reply| super::typed::read::<T>(&bytes_of(reply)?);
         Ok(Responses::new(rows, method, read))
@@ -302,7 +302,7 @@ impl Dispatcher {
         args: impl Into<Bytes>,
         options: CallOptions,
     ) -> Result<Responses<Bytes>, RpcError> {
-        let ask = Ask::Bytes { method: method.to_owned(), args: args.into() };
+        let ask = Invocation::Bytes { method: method.to_owned(), args: args.into() };
         let rows = self.rows(to.into(), ask, options).await?;
         Ok(Responses::new(rows, method, bytes_of))
     }
@@ -323,19 +323,19 @@ impl Dispatcher {
             Method::Named { name, .. } => name.clone(),
             Method::Numbered(number) => format!("number {number}"),
         };
-        let rows = self.rows(to.into(), Ask::Values(call), options).await?;
+        let rows = self.rows(to.into(), Invocation::Values(call), options).await?;
         Ok(Responses::new(rows, &method, |reply| Ok(value_of(reply))))
     }
 
     pub(crate) async fn rows(
         &self,
         to: Targets,
-        ask: Ask,
+        ask: Invocation,
         options: CallOptions,
-    ) -> Result<Vec<Row>, RpcError> {
+    ) -> Result<Vec<MemberResponse>, RpcError> {
         let writable = match &ask {
-            Ask::Bytes { method, .. } => rgroups_core::wire::check_name(method),
-            Ask::Values(call) => call.check(),
+            Invocation::Bytes { method, .. } => rgroups_core::wire::check_name(method),
+            Invocation::Values(call) => call.check(),
         };
         writable.map_err(|why| RpcError::Encode { why: why.to_string() })?;
         let channel = &self.inner.channel;
@@ -357,13 +357,13 @@ impl Dispatcher {
             by,
             reply,
         };
-        let op = channel.shared().inbox.ask(make).ok_or(SendError::Closed)?;
+        let op = channel.shared().commands.ask(make).ok_or(SendError::Closed)?;
         match channel.waiting(op).answer(answer).await? {
-            SendResult::Called(outcome) => Ok(outcome.rows),
-            SendResult::Refused(SendRefusal::TooManyCalls { limit }) => {
+            OpResult::Called(outcome) => Ok(outcome.rows),
+            OpResult::Refused(SendRefusal::TooManyCalls { limit }) => {
                 Err(RpcError::TooManyCalls { limit })
             }
-            SendResult::Refused(why) => Err(refusal(why).into()),
+            OpResult::Refused(why) => Err(refusal(why).into()),
             // Nothing else ends a call of a method.
             _ => Err(SendError::Closed.into()),
         }

@@ -2,7 +2,9 @@
 
 use super::service::value_of;
 use crate::{Address, ObjectValue};
-use rgroups_core::rpc::{self, Reply};
+use rgroups_core::services::rpc::{
+    Reply, {self},
+};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 

@@ -56,7 +56,7 @@ mod values;
 pub use answers::{CallOptions, Responses, RpcError};
 pub use dispatcher::{Dispatcher, DispatcherBuilder, Targets};
 pub use filter::Filter;
-pub use rgroups_core::rpc::Wait;
+pub use rgroups_core::services::rpc::Wait;
 pub use service::Caller;
 pub(crate) use service::{Service, no_handlers};
 pub use tasks::Task;

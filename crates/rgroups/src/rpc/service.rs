@@ -4,12 +4,12 @@ use super::dispatcher::{Dispatcher, Inner};
 use super::tasks::{Task, Tasks};
 use super::turns::Turns;
 use super::values::MethodName;
-use crate::inbox::Request;
+use crate::command_queue::Request;
 use crate::shared::Shared;
 use crate::{Address, ObjectValue};
 use bytes::Bytes;
 use rgroups_core::Command;
-use rgroups_core::rpc::{Ask, CallAnswer, Failure, Reply, Requested};
+use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
 use rgroups_core::wire::{Method, Value};
 use std::collections::HashMap;
 use std::fmt;
@@ -116,7 +116,7 @@ pub(crate) fn no_handlers(shared: &Shared, request: u64) {
 
 /// Gives an answer to the driver. When there is none any more, nobody waits.
 fn answer_request(shared: &Shared, request: u64, answer: CallAnswer) {
-    shared.inbox.push(Request::Command(Command::AnswerRequest { request, answer }));
+    shared.commands.push(Request::Command(Command::AnswerRequest { request, answer }));
 }
 
 fn failed(message: &str) -> CallAnswer {
@@ -145,8 +145,8 @@ impl Service {
     pub(crate) fn accept(&self, shared: &Arc<Shared>, requested: Requested) {
         let Requested { request, from, ask, until, awaited, oob } = requested;
         let name = match &ask {
-            Ask::Bytes { method, .. } => MethodName::Named(method.clone()),
-            Ask::Values(call) => match &call.method {
+            Invocation::Bytes { method, .. } => MethodName::Named(method.clone()),
+            Invocation::Values(call) => match &call.method {
                 Method::Named { name, .. } => MethodName::Named(name.clone()),
                 Method::Numbered(number) => MethodName::Numbered(*number),
             },
@@ -167,14 +167,14 @@ impl Service {
                 turn.wait().await;
             }
             let outcome = match (&*handler, ask) {
-                (Handler::Bytes(h), Ask::Bytes { args, .. }) => h(caller, args).await,
-                (Handler::Values(h), Ask::Values(call)) => {
+                (Handler::Bytes(h), Invocation::Bytes { args, .. }) => h(caller, args).await,
+                (Handler::Values(h), Invocation::Values(call)) => {
                     h(caller, call.args.into_iter().map(ObjectValue::from_value).collect()).await
                 }
-                (Handler::Bytes(_), Ask::Values(_)) => {
+                (Handler::Bytes(_), Invocation::Values(_)) => {
                     Err("this method takes typed arguments, not values of JGroups".to_owned())
                 }
-                (Handler::Values(_), Ask::Bytes { .. }) => {
+                (Handler::Values(_), Invocation::Bytes { .. }) => {
                     Err("this method takes values of JGroups, not typed arguments".to_owned())
                 }
             };

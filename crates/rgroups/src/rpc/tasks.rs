@@ -4,14 +4,13 @@
 //! wake it for any more is dropped, as it would never go on.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread;
+use std::{fmt, thread};
 
 /// A handler at work.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

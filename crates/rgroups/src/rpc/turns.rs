@@ -3,7 +3,8 @@
 use rgroups_core::Uuid;
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 /// Of each caller, what tells that its last request is over.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use crate::error::Diagnose;
 use crate::shared::Shared;
 use crate::{Address, View};
-use rgroups_core::app::{StateEnd, StateFailure, StateOutcome};
+use rgroups_core::stack::app::{StateEnd, StateFailure, StateOutcome};
 use std::fmt;
 use std::time::Duration;
 

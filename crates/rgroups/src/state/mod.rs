@@ -6,22 +6,22 @@
 mod cut;
 mod error;
 mod form;
-mod give;
+mod provider;
+mod requester;
 mod socket;
-mod take;
 
 pub(crate) use cut::Cut;
 pub use error::{StateAttempt, StateError};
 pub(crate) use form::Form;
-pub(crate) use give::Outlet;
-pub use give::{StateResponder, StateWriter};
+pub(crate) use provider::Outlet;
+pub use provider::{StateResponder, StateWriter};
+pub(crate) use requester::{Fetched, Inflow};
+pub use requester::{StatePart, StateReader};
 pub(crate) use socket::{Acceptor, fetch as fetch_from_socket};
-pub(crate) use take::{Fetched, Inflow};
-pub use take::{StatePart, StateReader};
 
 use crate::Address;
 use crate::channel::Channel;
-use crate::inbox::Request;
+use crate::command_queue::Request;
 use crate::shared::Shared;
 use bytes::Bytes;
 use rgroups_core::{Command, OpId};
@@ -74,7 +74,7 @@ impl Waiting<'_> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if !self.answered {
-            self.shared.inbox.push(Request::Command(Command::Cancel(self.op)));
+            self.shared.commands.push(Request::Command(Command::Cancel(self.op)));
         }
     }
 }

@@ -6,18 +6,20 @@
 //! running ahead of the other.
 
 use super::form::SocketForm;
-use super::give::{AHEAD, Asked, Outlet};
-use super::take::Inflow;
-use crate::inbox::Request;
+use super::provider::{AHEAD, Asked, Outlet};
+use super::requester::Inflow;
+use crate::command_queue::Request;
 use crate::shared::Shared;
 use bytes::Bytes;
-use rgroups_core::app::{StateAnswer, TakeState, Taken};
+use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
 use rgroups_core::wire::address_codec::{decode_addr, encode_addr};
 use rgroups_core::wire::{Address as WireAddress, Reader};
 use rgroups_core::{Command, OpId, Uuid};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::HashMap;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -176,7 +178,7 @@ pub(super) fn offer(asked: &Asked, form: &SocketForm, outlet: Arc<Outlet>) -> Gi
     acceptor.lock().insert(asked.by.0, expects);
     let begins = StateAnswer::Begins { socket: Some(acceptor.announced) };
     let (answer, told) = (asked.answer(begins), Arc::clone(&outlet));
-    asked.shared.inbox.push(Request::GiveState { answer, outlet: told });
+    asked.shared.commands.push(Request::GiveState { answer, outlet: told });
     let (patience, teller, writes) = (form.patience, asked.clone(), Arc::clone(&outlet));
     let buffer = form.buffer;
     let spawned = thread::Builder::new().name("rgroups state out".to_owned()).spawn(move || {
@@ -264,7 +266,7 @@ pub(crate) fn fetch(
     let (reader, into, form) = (Arc::clone(shared), Arc::clone(inflow), form.clone());
     let fail = move |shared: &Shared, why: String| {
         let take = TakeState { op, attempt, taken: Taken::Failed(why.into()) };
-        shared.inbox.push(Request::Command(Command::TakeState(take)));
+        shared.commands.push(Request::Command(Command::TakeState(take)));
     };
     let spawned = thread::Builder::new().name("rgroups state in".to_owned()).spawn(move || {
         if let Err(e) = read(&reader, &into, &form, attempt, at) {

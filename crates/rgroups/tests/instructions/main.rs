@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use cluster::Cluster;
 use rgroups_core::wire::header::NakAckHeader;
 use rgroups_core::wire::{
-    Address, Body, Flags, Frame, FrameWriter, Header, Message, ProtId, RowStart, Uuid,
+    Address, Body, Flags, Frame, FrameWriter, Header, Message, ProtId, RunStart, Uuid,
 };
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -33,8 +33,8 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 type Load = (&'static str, fn() -> u64);
 
 const LOADS: [Load; 15] = [
-    ("a message of 64 bytes: written in a packet that is a row", write_row),
-    ("a message of 64 bytes: read from a packet that is a row", read_row),
+    ("a message of 64 bytes: written in a packet that is a row", write_run),
+    ("a message of 64 bytes: read from a packet that is a row", read_run),
     ("a message of 64 bytes: written in a packet that is no row", write_list),
     ("a message of 64 bytes: read from a packet that is no row", read_list),
     ("a delivery of 64 bytes: four members, all layers, in rows", || steady(64, 500, false)),
@@ -86,22 +86,22 @@ fn payloads() -> Vec<Bytes> {
     (0..600).map(|i| all.slice(i * 64..(i + 1) * 64)).collect()
 }
 
-fn start() -> RowStart {
-    RowStart { src: SRC, cluster: CLUSTER, prot: ProtId::NAKACK2, first: 1_000_000, wrapped: false }
+fn start() -> RunStart {
+    RunStart { src: SRC, cluster: CLUSTER, prot: ProtId::NAKACK2, first: 1_000_000, wrapped: false }
 }
 
-fn write_row() -> u64 {
+fn write_run() -> u64 {
     let (start, payloads) = (start(), payloads());
     let mut packet = BytesMut::with_capacity(100_000);
     measured(&mut || start.encode(black_box(&payloads), &mut packet));
     payloads.len() as u64
 }
 
-fn read_row() -> u64 {
+fn read_run() -> u64 {
     let mut packet = BytesMut::new();
     start().encode(&payloads(), &mut packet);
     let packet = packet.freeze();
-    measured(&mut || assert!(RowStart::decode(black_box(&packet)).is_some()));
+    measured(&mut || assert!(RunStart::decode(black_box(&packet)).is_some()));
     payloads().len() as u64
 }
 

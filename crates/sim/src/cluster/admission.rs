@@ -2,7 +2,8 @@
 //! the message, and those that follow each other enter the stack as one row.
 
 use rgroups_core::node::Node;
-use rgroups_core::{Command, OpId, Time, app};
+use rgroups_core::stack::app;
+use rgroups_core::{Command, OpId, Time};
 use std::collections::{BTreeSet, VecDeque};
 
 /// What an empty message costs.
@@ -48,7 +49,7 @@ fn credit(node: &Node) -> u64 {
     node.stack().group().view.as_ref().and(node.room(None)).map_or(0, |room| room.credit)
 }
 
-fn is_plain(send: &app::Send) -> bool {
+fn is_plain(send: &app::SendRequest) -> bool {
     send.sync.is_none() && send.deadline.is_none() && !send.try_only
 }
 

@@ -2,12 +2,14 @@
 //! value that is answered names the call and who answers.
 
 use super::{Cluster, Happening};
-use crate::connections::Life;
-use crate::history::{Given, MadeCall, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Given, MadeCall};
 use bytes::Bytes;
-use rgroups_core::rpc::{Ask, Call, CallAnswer, Failure, Reply, Requested, Status, Wait};
+use rgroups_core::services::rpc::{
+    Call, CallAnswer, Failure, Invocation, Reply, Requested, Status, Wait,
+};
 use rgroups_core::wire::Flags;
-use rgroups_core::{Command, Duration, OpId, SendResult, Time, Uuid};
+use rgroups_core::{Command, Duration, OpId, OpResult, Time, Uuid};
 
 /// What an application does with a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,7 +88,7 @@ pub fn value(op: OpId, member: Uuid) -> Reply {
 
 /// Whether a target ran the call successfully, or has its effect through a transferred state.
 pub(crate) fn has_taken_effect(status: &Status) -> bool {
-    matches!(status, Status::Answered(_) | Status::Failed(Failure::InState))
+    matches!(status, Status::Answered(_) | Status::Failed(Failure::CoveredByState))
 }
 
 impl Errand {
@@ -138,7 +140,7 @@ const NESTED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// The application of `name` calls those of `to` that run, or all; `None` if no such node runs.
-    /// The end of the call is [`What::CallEnded`].
+    /// The end of the call is [`EventKind::CallEnded`].
     pub fn call(
         &mut self,
         name: &str,
@@ -165,7 +167,7 @@ impl Cluster {
 
     fn make(
         &mut self,
-        life: Life,
+        life: Incarnation,
         to: Option<Vec<Uuid>>,
         call: &Outcall,
         nested_in: Option<OpId>,
@@ -175,7 +177,7 @@ impl Cluster {
         let made = MadeCall { caller: life, to: to.clone(), wait, within, errand, nested_in };
         self.history.calls.push(made);
         let method = if errand == Errand::Unknown { "nothing" } else { "call" };
-        let ask = Ask::Bytes { method: method.into(), args: errand.write(op, call.size) };
+        let ask = Invocation::Bytes { method: method.into(), args: errand.write(op, call.size) };
         let flags = Flags::empty();
         let command = Call { op, to, ask, wait, timeout: within, flags, filter: None };
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
@@ -203,17 +205,17 @@ impl Cluster {
     }
 
     /// A call of `life` is given to its stack.
-    pub(super) fn call_begins(&mut self, life: Life, op: OpId) {
+    pub(super) fn call_begins(&mut self, life: Incarnation, op: OpId) {
         // The calls of a map are judged as changes of that map.
         if number(op) < self.history.calls.len() as u64 {
-            self.record(Some(life), What::Calls(op));
+            self.record(Some(life), EventKind::Calls(op));
         }
     }
 
-    pub(super) fn requested(&mut self, life: Life, local: Time, request: &Requested) {
-        let Ask::Bytes { args, .. } = &request.ask else { return };
+    pub(super) fn requested(&mut self, life: Incarnation, local: Time, request: &Requested) {
+        let Invocation::Bytes { args, .. } = &request.ask else { return };
         let Some((op, errand)) = Errand::read(args) else { return };
-        self.record(Some(life), What::CarriedOut(op, request.from));
+        self.record(Some(life), EventKind::CarriedOut(op, request.from));
         let Some(member) = self.member_of(life) else { return };
         if member.handling == Handling::Hangs {
             return;
@@ -243,12 +245,12 @@ impl Cluster {
     }
 
     /// A call of `life` ended; if it was made for another, that is answered now.
-    pub(super) fn call_ended(&mut self, life: Life, op: OpId, result: SendResult) {
+    pub(super) fn call_ended(&mut self, life: Incarnation, op: OpId, result: OpResult) {
         let complete = match &result {
-            SendResult::Called(o) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
+            OpResult::Called(o) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
             _ => false,
         };
-        self.record(Some(life), What::CallEnded(op, result));
+        self.record(Some(life), EventKind::CallEnded(op, result));
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         process.calls.remove(&op);
         if let Some(nested) = process.nested.remove(&op) {
@@ -257,7 +259,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn answer_call(&mut self, life: Life, nested: Nested, given: Given) {
+    pub(super) fn answer_call(&mut self, life: Incarnation, nested: Nested, given: Given) {
         let own = self.history.id(life);
         let Nested { request, of, by } = nested;
         let answer = match given {
@@ -269,7 +271,7 @@ impl Cluster {
         };
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         process.commands.push_back(Command::AnswerRequest { request, answer });
-        self.record(Some(life), What::AnswersCall(of, by, given));
+        self.record(Some(life), EventKind::AnswersCall(of, by, given));
         let delay = self.settings.turn_delay;
         self.wake(life, delay);
     }

@@ -2,7 +2,7 @@
 
 use crate::history::MessageId;
 use crate::payload;
-use rgroups_core::net::ConnId;
+use rgroups_core::stack::net::ConnId;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

@@ -6,15 +6,16 @@ use super::member::{Appetite, Member, Process};
 use super::state::Provision;
 use crate::addresses;
 use crate::agenda::Drift;
-use crate::connections::{Exit, Life};
-use crate::history::What;
+use crate::connections::{Exit, Incarnation};
+use crate::history::EventKind;
 use crate::network::{Host, Link};
 use bytes::Bytes;
-use rgroups_core::map::Keeper;
-use rgroups_core::net::ConnId;
 use rgroups_core::node::{Bound, Node, NodeEnv, Port, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Command, Duration, Rng, Uuid, View, tag};
+use rgroups_core::services::map::Replicator;
+use rgroups_core::stack::net::ConnId;
+use rgroups_core::types::capabilities;
+use rgroups_core::{Command, Duration, Rng, Uuid, View};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Cluster {
             n => format!("{name}.{n}"),
         };
         let id = match kin {
-            Kin::Ours => tag::make(&mut self.rng, plan.capabilities()),
+            Kin::Ours => capabilities::make(&mut self.rng, plan.capabilities()),
             Kin::Java => version_4(&mut self.rng),
         };
         let env = NodeEnv {
@@ -120,9 +121,9 @@ impl Cluster {
         let mut process = Process::new(life, node);
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
         process.map =
-            self.settings.map.then(|| SharedMap::new(Keeper::new(id, &self.settings.plan)));
+            self.settings.map.then(|| SharedMap::new(Replicator::new(id, &self.settings.plan)));
         self.members[host.0].process = Some(process);
-        self.record(Some(life), What::Started);
+        self.record(Some(life), EventKind::Started);
         if self.settings.map {
             self.ask_for_state(life, None, STATE_WITHIN);
         }
@@ -153,14 +154,14 @@ impl Cluster {
             member.failing = failing;
         }
         if let Some(life) = self.life(name) {
-            self.record(Some(life), What::Failing(failing));
+            self.record(Some(life), EventKind::Failing(failing));
         }
     }
 
     /// Asks the node to leave in order.
     pub fn leave(&mut self, name: &str) {
         let Some(life) = self.life(name) else { return };
-        self.record(Some(life), What::LeaveAsked);
+        self.record(Some(life), EventKind::LeaveAsked);
         if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             p.commands.push_back(Command::Disconnect);
         }
@@ -179,11 +180,11 @@ impl Cluster {
 
     fn die(&mut self, name: &str, how: Exit) {
         let Some(life) = self.life(name) else { return };
-        self.record(Some(life), What::Died { power_off: how == Exit::PowerOff });
+        self.record(Some(life), EventKind::Died { power_off: how == Exit::PowerOff });
         self.end_process(life, how);
     }
 
-    pub(super) fn end_process(&mut self, life: Life, how: Exit) {
+    pub(super) fn end_process(&mut self, life: Incarnation, how: Exit) {
         let host = self.history.lives[life.0].host;
         self.with_streams(|s, around| s.exit(host, life, how, around));
         self.members[host.0].process = None;
@@ -210,7 +211,7 @@ impl Cluster {
         let process = self.member_of(life).and_then(|m| m.process.as_mut());
         let Some(p) = process.filter(|p| p.frozen != frozen) else { return };
         p.frozen = frozen;
-        self.record(Some(life), What::Frozen(frozen));
+        self.record(Some(life), EventKind::Frozen(frozen));
         self.wake(life, Duration::ZERO);
         self.consume(life);
     }
@@ -221,7 +222,7 @@ impl Cluster {
         if member.slowness != by {
             member.slowness = by;
             let life = self.life(name);
-            self.record(life, What::Slowed(by));
+            self.record(life, EventKind::Slowed(by));
         }
     }
 
@@ -246,7 +247,7 @@ impl Cluster {
             Appetite::Rate(rate) => Some(rate),
             Appetite::Nothing => Some(0),
         };
-        self.record(Some(life), What::Consumes(rate));
+        self.record(Some(life), EventKind::Consumes(rate));
         self.consume(life);
     }
 
@@ -256,7 +257,7 @@ impl Cluster {
         let hosts: Vec<BTreeSet<Host>> = hosts.collect();
         self.network.partition(hosts);
         let groups: Vec<String> = groups.iter().map(|g| g.join(" ")).collect();
-        self.record(None, What::Network(format!("cut {}", groups.join(" | "))));
+        self.record(None, EventKind::Network(format!("cut {}", groups.join(" | "))));
         self.note_split();
     }
 
@@ -264,7 +265,7 @@ impl Cluster {
     pub fn cut(&mut self, from: &str, to: &str) {
         if let (Some(a), Some(b)) = (self.host(from), self.host(to)) {
             self.network.cut(a, b);
-            self.record(None, What::Network(format!("cut {from} > {to}")));
+            self.record(None, EventKind::Network(format!("cut {from} > {to}")));
             self.note_split();
         }
     }
@@ -272,7 +273,7 @@ impl Cluster {
     /// Ends all partitions and cuts.
     pub fn heal(&mut self) {
         self.network.heal();
-        self.record(None, What::Network("heal".into()));
+        self.record(None, EventKind::Network("heal".into()));
         self.note_split();
         self.with_streams(|s, around| s.healed(around));
     }
@@ -281,13 +282,13 @@ impl Cluster {
         let hosts = || (0..self.members.len()).map(Host);
         let ways = hosts().flat_map(|a| hosts().map(move |b| (a, b)));
         let cut = ways.filter(|(a, b)| !self.network.reaches(*a, *b)).collect();
-        self.record(None, What::Split(cut));
+        self.record(None, EventKind::Split(cut));
     }
 
     /// Resets all connections of the node, as a failing network does.
     pub fn reset_connections(&mut self, name: &str) {
         let Some(life) = self.life(name) else { return };
-        self.record(Some(life), What::Network("connections reset".into()));
+        self.record(Some(life), EventKind::Network("connections reset".into()));
         self.with_streams(|s, around| s.reset_all(life, around));
     }
 

@@ -1,7 +1,7 @@
 //! The simulated application's calls of `flush`.
 
 use super::Cluster;
-use crate::history::What;
+use crate::history::EventKind;
 use rgroups_core::{Command, Duration, OpId};
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ impl Cluster {
         let life = self.life(name)?;
         let op = OpId(FLUSHES.start + self.flushes);
         self.flushes += 1;
-        self.record(Some(life), What::Flushes(op, timeout));
+        self.record(Some(life), EventKind::Flushes(op, timeout));
         self.command(name, Command::Flush { op, timeout });
         Some(op)
     }

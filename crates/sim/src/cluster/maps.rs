@@ -1,13 +1,13 @@
 //! Applications that share a map ([`Settings::map`](super::Settings::map)), with the machines that real ones have.
 
 use super::Cluster;
-use crate::connections::Life;
-use crate::history::{MapEnd, MapFact, What};
-use rgroups_core::app::StateEnd;
-use rgroups_core::map::{Change, Commit, Duty, Keeper, Next, Replica, Undone};
-use rgroups_core::rpc::{Ask, Call, Wait};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, MapEnd, MapFact};
+use rgroups_core::services::map::{Change, Commit, Duty, Next, Replica, Replicator, Undone};
+use rgroups_core::services::rpc::{Call, Invocation, Wait};
+use rgroups_core::stack::app::StateEnd;
 use rgroups_core::wire::Flags;
-use rgroups_core::{AppEvent, Command, Duration, OpId, SendResult, Time};
+use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, Time};
 use std::collections::BTreeMap;
 
 /// Calls of maps are told from everything else that an application asks by their numbers.
@@ -18,7 +18,7 @@ pub(super) const STATE_WITHIN: Duration = Duration::from_secs(10);
 /// The map of one application.
 #[derive(Debug)]
 pub(super) struct SharedMap {
-    pub(super) keeper: Keeper,
+    pub(super) keeper: Replicator,
     /// Its first state has come, or there was nobody to have one.
     open: bool,
     /// By the call that runs for each.
@@ -34,7 +34,7 @@ pub(super) struct Changing {
 }
 
 impl SharedMap {
-    pub(super) fn new(keeper: Keeper) -> Self {
+    pub(super) fn new(keeper: Replicator) -> Self {
         Self { keeper, open: false, changes: BTreeMap::new(), calls: 0 }
     }
 
@@ -52,7 +52,7 @@ impl Cluster {
         let standing = self.map_of(life).filter(|m| m.open)?.keeper.standing();
         let commit = Commit::new(self.history.id(life), change, standing).ok()?;
         let number = self.history.facts.len();
-        self.record(Some(life), What::Map(MapFact::Changes(number, change.clone())));
+        self.record(Some(life), EventKind::Map(MapFact::Changes(number, change.clone())));
         self.call_for(life, Changing { number, commit, until: self.now + within });
         Some(number)
     }
@@ -66,23 +66,23 @@ impl Cluster {
     /// Notes what the copy of `name` is.
     pub fn sample_copy(&mut self, name: &str) {
         if let Some(copy) = self.copy(name).cloned() {
-            self.record(self.life(name), What::Map(MapFact::Copy(copy)));
+            self.record(self.life(name), EventKind::Map(MapFact::Copy(copy)));
         }
     }
 
-    fn map_of(&mut self, life: Life) -> Option<&mut SharedMap> {
+    fn map_of(&mut self, life: Incarnation) -> Option<&mut SharedMap> {
         self.member_of(life)?.process.as_mut()?.map.as_mut()
     }
 
     /// Shows an event to the map, if there is one; whether it concerns nobody else.
-    pub(super) fn map_takes(&mut self, life: Life, event: &AppEvent) -> bool {
+    pub(super) fn map_takes(&mut self, life: Incarnation, event: &AppEvent) -> bool {
         match event {
             AppEvent::View(view) => self.tell_map(life, |k| k.installed(view)),
-            AppEvent::Primary { view, primacy } => {
-                self.tell_map(life, |k| k.primacy(*view, *primacy))
+            AppEvent::Primary { view, primary_status } => {
+                self.tell_map(life, |k| k.primary_status(*view, *primary_status))
             }
-            AppEvent::Rejoining { .. } => self.tell_map(life, Keeper::excluded),
-            AppEvent::Requested(request) if matches!(request.ask, Ask::Values(_)) => {
+            AppEvent::Rejoining { .. } => self.tell_map(life, Replicator::excluded),
+            AppEvent::Requested(request) if matches!(request.ask, Invocation::Values(_)) => {
                 self.tell_map(life, |k| k.requested((**request).clone()));
                 return true;
             }
@@ -98,7 +98,7 @@ impl Cluster {
     /// A fetch has ended with this map, with none as there is nobody, or has failed.
     pub(super) fn map_fetched(
         &mut self,
-        life: Life,
+        life: Incarnation,
         state: Result<Option<bytes::Bytes>, StateEnd>,
     ) {
         let Some(map) = self.map_of(life) else { return };
@@ -117,12 +117,12 @@ impl Cluster {
         });
     }
 
-    fn tell_map(&mut self, life: Life, input: impl FnOnce(&mut Keeper)) {
+    fn tell_map(&mut self, life: Incarnation, input: impl FnOnce(&mut Replicator)) {
         let Some(map) = self.map_of(life) else { return };
         let before = map.keeper.standing().in_step;
         input(&mut map.keeper);
         if let Some(view) = map.keeper.standing().in_step.filter(|v| Some(*v) != before) {
-            self.record(Some(life), What::Map(MapFact::InStep(view)));
+            self.record(Some(life), EventKind::Map(MapFact::InStep(view)));
         }
         while let Some(map) = self.map_of(life)
             && let Some(duty) = map.keeper.poll()
@@ -141,10 +141,10 @@ impl Cluster {
         }
     }
 
-    fn call_for(&mut self, life: Life, changing: Changing) {
+    fn call_for(&mut self, life: Incarnation, changing: Changing) {
         let timeout = changing.until.since(self.now);
         let Some(map) = self.map_of(life) else { return };
-        let (op, ask) = (map.next_call(), Ask::Values(changing.commit.call()));
+        let (op, ask) = (map.next_call(), Invocation::Values(changing.commit.call()));
         map.changes.insert(op, changing);
         let call = Call {
             op,
@@ -158,11 +158,11 @@ impl Cluster {
         self.submit(life, Command::Call(call.into()));
     }
 
-    fn map_call_ended(&mut self, life: Life, op: OpId, result: &SendResult) {
+    fn map_call_ended(&mut self, life: Incarnation, op: OpId, result: &OpResult) {
         let Some(map) = self.map_of(life) else { return };
         let Some(mut changing) = map.changes.remove(&op) else { return };
         let end = match result {
-            SendResult::Called(outcome) => {
+            OpResult::Called(outcome) => {
                 match changing.commit.ended(&outcome.rows, map.keeper.standing()) {
                     Next::Call => return self.call_for(life, changing),
                     Next::End(Ok(answer)) => MapEnd::Done(answer),
@@ -170,14 +170,14 @@ impl Cluster {
                     Next::End(Err(_)) => MapEnd::Unknown,
                 }
             }
-            SendResult::Refused(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
+            OpResult::Refused(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
             _ if changing.commit.was_carried_out() => MapEnd::Unknown,
             _ => MapEnd::NotDone,
         };
-        self.record(Some(life), What::Map(MapFact::Changed(changing.number, end)));
+        self.record(Some(life), EventKind::Map(MapFact::Changed(changing.number, end)));
     }
 
-    fn submit(&mut self, life: Life, command: Command) {
+    fn submit(&mut self, life: Incarnation, command: Command) {
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             process.commands.push_back(command);
             self.wake(life, self.settings.turn_delay);

@@ -5,7 +5,7 @@ use super::calls::{Handling, Nested};
 use super::maps::SharedMap;
 use super::state::{Piece, Provision, Question, Reading};
 use crate::agenda::Drift;
-use crate::connections::Life;
+use crate::connections::Incarnation;
 use crate::history::MessageId;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
@@ -41,7 +41,7 @@ pub enum Appetite {
 /// A running process.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) life: Life,
+    pub(super) life: Incarnation,
     pub(super) node: Node,
     pub(super) frozen: bool,
     /// When the next turn is planned for. Turns planned earlier for other times are void.
@@ -93,7 +93,7 @@ impl Process {
     /// What a kernel holds of datagrams for a process that does not fetch them.
     const SOCKET_BUFFER: usize = 4 << 20;
 
-    pub(super) fn new(life: Life, node: Node) -> Self {
+    pub(super) fn new(life: Incarnation, node: Node) -> Self {
         Self {
             life,
             node,

@@ -26,10 +26,10 @@ mod turn;
 
 use crate::addresses;
 use crate::agenda::Agenda;
-use crate::connections::{Effect, Kernel, Life, Step, Streams, Surroundings};
+use crate::connections::{Effect, Incarnation, Kernel, Step, Streams, Surroundings};
 use crate::coverage::Coverage;
 use crate::filter::Rule;
-use crate::history::{Fact, Given, History, MessageId, SentMessage, What};
+use crate::history::{EventKind, Fact, Given, History, MessageId, SentMessage};
 use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
 use crate::traffic::Traffic;
@@ -44,8 +44,11 @@ pub use objects::use_number;
 use payloads::Payloads;
 use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::plan::{ProtocolConfig, StackPlan};
-use rgroups_core::wire::{self, Flags, Hints};
-use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId, app};
+use rgroups_core::stack::app;
+use rgroups_core::wire::{
+    Flags, Hints, {self},
+};
+use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId};
 pub use state::{Provision, StateEnded};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -56,7 +59,7 @@ use std::sync::Arc;
 pub struct Settings {
     /// Decides everything that is random.
     pub seed: u64,
-    /// What every node runs.
+    /// EventKind every node runs.
     pub plan: StackPlan,
     /// Every application has a copy of one map, and begins with the state of another.
     pub map: bool,
@@ -79,7 +82,7 @@ pub struct Settings {
     pub keep_lines: bool,
     /// A wrong protocol to run, by name.
     #[cfg(feature = "mutants")]
-    pub mutant: Option<rgroups_core::mutants::Mutant>,
+    pub mutant: Option<rgroups_core::stack::mutants::Mutant>,
 }
 
 impl Settings {
@@ -127,8 +130,8 @@ pub struct Outgoing {
     /// Give up if it is not admitted after this.
     pub within: Option<Duration>,
     /// Wait for acknowledgements.
-    pub sync: Option<app::Sync>,
-    /// What is waited for goes to these nodes only, as far as they run.
+    pub sync: Option<app::AckOptions>,
+    /// EventKind is waited for goes to these nodes only, as far as they run.
     pub among: Option<Vec<String>>,
 }
 
@@ -156,26 +159,26 @@ impl Outgoing {
 #[derive(Debug)]
 enum Happening {
     /// The node has input or a timer is due.
-    Turn(Life),
+    Turn(Incarnation),
     /// A datagram arrives.
     Datagram { to: Host, event: RawEvent, way: Option<OnTheWay> },
     /// A connection goes on.
     Stream(Step),
     /// The application takes the next message.
-    Consume(Life),
+    Consume(Incarnation),
     /// The application answers a request.
-    Answer(Life, calls::Nested),
+    Answer(Incarnation, calls::Nested),
     /// The application gives back what it has.
-    GiveBack(Life, OpId),
+    GiveBack(Incarnation, OpId),
     /// Gauges are read.
     Sample,
 }
 
-/// What is known of a datagram on its way, where that is counted.
+/// EventKind is known of a datagram on its way, where that is counted.
 #[derive(Clone, Debug)]
 struct OnTheWay {
     packet: Bytes,
-    sender: Life,
+    sender: Incarnation,
     /// The view that its receiver had when it left.
     view: Option<ViewId>,
 }
@@ -266,7 +269,7 @@ impl Cluster {
         self.now
     }
 
-    /// What happened so far.
+    /// EventKind happened so far.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.history
@@ -301,7 +304,7 @@ impl Cluster {
         self.members.iter().position(|m| m.name == name).map(Host)
     }
 
-    /// What the run went through, if that is counted ([`Settings::coverage`]). Of messages, those in
+    /// EventKind the run went through, if that is counted ([`Settings::coverage`]). Of messages, those in
     /// datagrams.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
@@ -318,7 +321,7 @@ impl Cluster {
 
     /// The running incarnation of the node of this name.
     #[must_use]
-    pub fn life(&self, name: &str) -> Option<Life> {
+    pub fn life(&self, name: &str) -> Option<Incarnation> {
         Some(self.process(name)?.life)
     }
 
@@ -433,12 +436,12 @@ impl Cluster {
             size: payloads::size(&message),
             sync: sync.as_ref().map(|s| (s.level, s.timeout)).or(flagged),
         });
-        self.record(Some(sender), What::Sent(id));
+        self.record(Some(sender), EventKind::Sent(id));
         let now = self.now;
         let member = self.member_mut(from)?;
         let deadline = m.within.map(|d| member.drift.local(now) + d);
         let process = member.process.as_mut()?;
-        process.commands.push_back(Command::Send(app::Send {
+        process.commands.push_back(Command::Send(app::SendRequest {
             op: Some(OpId(u64::from(id.0))),
             message,
             try_only: m.try_only,
@@ -459,7 +462,7 @@ impl Cluster {
     }
 
     /// Notes a fact of the run itself.
-    pub fn note(&mut self, what: What) {
+    pub fn note(&mut self, what: EventKind) {
         self.record(None, what);
     }
 
@@ -499,7 +502,7 @@ impl Cluster {
         self.standing_still += 1;
         if self.standing_still > LIVELOCK {
             self.halted = true;
-            self.record(None, What::Livelock);
+            self.record(None, EventKind::Livelock);
             return false;
         }
         match what {
@@ -519,15 +522,15 @@ impl Cluster {
         true
     }
 
-    fn record(&mut self, life: Option<Life>, what: What) {
-        if let What::Resolved(message, _) = &what {
+    fn record(&mut self, life: Option<Incarnation>, what: EventKind) {
+        if let EventKind::Resolved(message, _) = &what {
             self.pending_sends.remove(message);
         }
         if !self.settings.history {
             return;
         }
         let fact = Fact { at: self.now, life, what };
-        if matches!(fact.what, What::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
+        if matches!(fact.what, EventKind::Trace(Trace::Admitted(_) | Trace::Counted { .. })) {
             return self.history.metered.push(fact);
         }
         if !fact.what.is_sample() {
@@ -565,7 +568,7 @@ impl Cluster {
     }
 
     /// Plans a turn of `life` so long from now, unless one comes earlier anyway.
-    fn wake(&mut self, life: Life, delay: Duration) {
+    fn wake(&mut self, life: Incarnation, delay: Duration) {
         let host = self.history.lives[life.0].host;
         let member = &mut self.members[host.0];
         let at = self.now + delay.max(member.slowness);
@@ -576,32 +579,32 @@ impl Cluster {
         }
     }
 
-    fn member_of(&mut self, life: Life) -> Option<&mut Member> {
+    fn member_of(&mut self, life: Incarnation) -> Option<&mut Member> {
         let host = self.history.lives[life.0].host;
         let member = &mut self.members[host.0];
         member.process.as_ref().is_some_and(|p| p.life == life).then_some(member)
     }
 }
 
-impl What {
+impl EventKind {
     /// Samples are for the oracles, not for readers.
     pub(crate) fn is_sample(&self) -> bool {
         matches!(
             self,
-            What::Credits(..)
-                | What::Windows(_)
-                | What::Unread(_)
-                | What::Split(_)
-                | What::Taken(_)
-                | What::Unserved(_)
-                | What::Assembling(_)
-                | What::Handles { .. }
-                | What::RequestsPending(_)
-                | What::ToldOfSuspect(_)
-                | What::StateUnread { .. }
-                | What::ConnectedTo(_)
-                | What::Knows(_)
-                | What::Trace(Trace::Control { .. })
+            EventKind::Credits(..)
+                | EventKind::Windows(_)
+                | EventKind::Unread(_)
+                | EventKind::Split(_)
+                | EventKind::Taken(_)
+                | EventKind::Unserved(_)
+                | EventKind::Assembling(_)
+                | EventKind::Handles { .. }
+                | EventKind::RequestsPending(_)
+                | EventKind::ToldOfSuspect(_)
+                | EventKind::StateUnread { .. }
+                | EventKind::ConnectedTo(_)
+                | EventKind::Knows(_)
+                | EventKind::Trace(Trace::Control { .. })
         )
     }
 }

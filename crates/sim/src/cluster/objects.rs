@@ -1,11 +1,11 @@
 //! Applications that use objects which all members share.
 
 use super::{Cluster, Happening};
-use crate::connections::Life;
-use crate::history::{Asked, ObjectCall, What};
-use rgroups_core::protocols::counter::{CounterAction, CounterCall};
-use rgroups_core::protocols::lock::{LockCall, LockName, LockWait};
-use rgroups_core::{Command, Duration, OpId, SendResult};
+use crate::connections::Incarnation;
+use crate::history::{Asked, EventKind, ObjectCall};
+use rgroups_core::services::counter::{CounterAction, CounterCall};
+use rgroups_core::services::lock::{LockCall, LockName, LockWait};
+use rgroups_core::{Command, Duration, OpId, OpResult};
 
 /// Uses of objects are told from everything else that an application asks by their numbers.
 const USES: u64 = 1 << 42;
@@ -23,7 +23,7 @@ pub fn use_number(op: OpId) -> u64 {
 
 impl Cluster {
     /// The application of `name` does something with the counter `counter`; `None` if no such node
-    /// runs. The end of it is [`What::Used`].
+    /// runs. The end of it is [`EventKind::Used`].
     pub fn count(
         &mut self,
         name: &str,
@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// The application of `name` acquires `lock`, and gives it back when it has had it for `hold`; `None`
-    /// if no such node runs. That it has it, or not, is [`What::Used`].
+    /// if no such node runs. That it has it, or not, is [`EventKind::Used`].
     pub fn lock(
         &mut self,
         name: &str,
@@ -66,7 +66,7 @@ impl Cluster {
         let op = OpId(USES + self.uses);
         self.uses += 1;
         let call = ObjectCall { op, object: object.into(), asked, within };
-        self.record(Some(life), What::Uses(call));
+        self.record(Some(life), EventKind::Uses(call));
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             process.uses.insert(op);
         }
@@ -74,25 +74,25 @@ impl Cluster {
     }
 
     /// A use has ended; what is had is given back later.
-    pub(super) fn used(&mut self, life: Life, op: OpId, result: SendResult) {
+    pub(super) fn used(&mut self, life: Incarnation, op: OpId, result: OpResult) {
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             process.uses.remove(&op);
         }
         let hold = self.holds.remove(&op);
-        if let (SendResult::Locked(Ok(_)), Some(hold)) = (&result, hold) {
+        if let (OpResult::Locked(Ok(_)), Some(hold)) = (&result, hold) {
             let at = self.now + hold;
             self.agenda.plan(at, Happening::GiveBack(life, op));
         }
-        self.record(Some(life), What::Used(op, result));
+        self.record(Some(life), EventKind::Used(op, result));
     }
 
     /// The application has had it for long enough, unless it does not run.
-    pub(super) fn give_back(&mut self, life: Life, hold: OpId) {
+    pub(super) fn give_back(&mut self, life: Incarnation, hold: OpId) {
         let delay = self.settings.turn_delay;
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         let release = LockCall::Release { op: None, hold };
         process.commands.push_back(Command::Lock(release));
-        self.record(Some(life), What::GivesBack(hold));
+        self.record(Some(life), EventKind::GivesBack(hold));
         self.wake(life, delay);
     }
 }

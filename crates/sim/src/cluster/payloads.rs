@@ -1,7 +1,9 @@
 //! Creates the bodies that applications send and recognises them on delivery.
 
 use crate::history::MessageId;
-use crate::payload::{self, Kind, SMALLEST};
+use crate::payload::{
+    Kind, SMALLEST, {self},
+};
 use rgroups_core::Uuid;
 use rgroups_core::wire::{Body, Encode, Message};
 use std::collections::BTreeMap;
@@ -72,11 +74,12 @@ impl Payloads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::{Rng, tag};
+    use rgroups_core::Rng;
+    use rgroups_core::types::capabilities;
 
     #[test]
     fn bodies_of_every_kind_and_size_are_recognised() {
-        let (mut payloads, from) = (Payloads::default(), tag::make(&mut Rng::new(1), 0));
+        let (mut payloads, from) = (Payloads::default(), capabilities::make(&mut Rng::new(1), 0));
         let shapes = Kind::ALL.into_iter().flat_map(|k| [0, 0, 3, 8, 100].map(|size| (k, size)));
         let sent: Vec<(MessageId, Body)> = (0..)
             .map(MessageId)

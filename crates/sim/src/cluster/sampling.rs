@@ -1,10 +1,10 @@
 //! Reading gauges of running nodes, for the oracles.
 
 use super::{Cluster, Happening};
-use crate::connections::Life;
-use crate::history::What;
-use rgroups_core::event::{Answer, WindowGauge};
+use crate::connections::Incarnation;
+use crate::history::EventKind;
 use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::stack::event::{Answer, WindowGauge};
 use rgroups_core::{Pool, Query, Stack, Trace, Uuid};
 
 impl Cluster {
@@ -21,21 +21,21 @@ impl Cluster {
             let Some(process) = self.members[i].process.as_ref() else { continue };
             let life = process.life;
             let stack = process.node.stack();
-            let mut samples = vec![What::Windows(windows(stack))];
+            let mut samples = vec![EventKind::Windows(windows(stack))];
             for pool in [Pool::Multicast, Pool::Unicast] {
                 if let Some(Answer::Credits(list)) = stack.ask(&Query::Credits(pool)) {
-                    samples.push(What::Credits(pool, list));
+                    samples.push(EventKind::Credits(pool, list));
                 }
             }
-            samples.push(What::Assembling(assembling(stack)));
-            samples.push(What::Unread(process.unread_bytes()));
+            samples.push(EventKind::Assembling(assembling(stack)));
+            samples.push(EventKind::Unread(process.unread_bytes()));
             let pieces = process.unread.iter().filter(|u| u.piece.is_some());
             let bytes = pieces.map(|u| u.bytes).sum();
             if let Some(ProtocolConfig::State(c)) = self.settings.plan.find("STATE") {
-                samples.push(What::StateUnread { bytes, window: c.window.0 });
+                samples.push(EventKind::StateUnread { bytes, window: c.window.0 });
             }
             let connections = self.streams.open_at(life);
-            samples.push(What::Handles { connections, timer: true });
+            samples.push(EventKind::Handles { connections, timer: true });
             for what in samples {
                 self.record(Some(life), what);
             }
@@ -53,17 +53,17 @@ impl Cluster {
                 gauge(stack, &["view_handler_size", "merge_in_progress", "pending_rsvp_requests"]);
             let addresses = stack.group().addresses.known().map(|(m, _)| m);
             let known = addresses.chain(windows(stack).into_iter().map(|w| w.peer)).collect();
-            self.record(Some(life), What::Knows(known));
-            self.record(Some(life), What::ConnectedTo(self.streams.peers_of(life)));
-            self.record(Some(life), What::TokensOutstanding(tokens));
-            self.record(Some(life), What::Unserved(unserved));
-            self.record(Some(life), What::RequestsPending(pending));
+            self.record(Some(life), EventKind::Knows(known));
+            self.record(Some(life), EventKind::ConnectedTo(self.streams.peers_of(life)));
+            self.record(Some(life), EventKind::TokensOutstanding(tokens));
+            self.record(Some(life), EventKind::Unserved(unserved));
+            self.record(Some(life), EventKind::RequestsPending(pending));
         }
     }
 
     /// Members of the view of `life` that have not delivered `of` up to `upto`. Who does not have
     /// `life` in its own view yet, or any more, is not asked: its windows start elsewhere.
-    pub(super) fn who_lacks(&self, life: Life, of: Uuid, upto: i64) -> Vec<(Uuid, i64)> {
+    pub(super) fn who_lacks(&self, life: Incarnation, of: Uuid, upto: i64) -> Vec<(Uuid, i64)> {
         let local = self.history.id(life);
         let running = self.members.iter().filter_map(|m| m.process.as_ref());
         let Some(view) = running
@@ -77,7 +77,7 @@ impl Cluster {
         // that this view brings back were not members then.
         let precedes_view = || {
             !self.history.facts_of(life).any(|(_, f)| {
-                matches!(f.what, What::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
+                matches!(f.what, EventKind::Trace(Trace::ViewPassed { view: id, .. }) if id == view.id)
             })
         };
         let returns_later = |m: Uuid| view.reunites(local, m) && precedes_view();

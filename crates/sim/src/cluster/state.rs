@@ -5,10 +5,10 @@
 
 use super::member::Unread;
 use super::{Cluster, Member};
-use crate::connections::Life;
-use crate::history::{MessageId, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, MessageId};
 use bytes::Bytes;
-use rgroups_core::app::{
+use rgroups_core::stack::app::{
     AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, TakeState, Taken,
 };
 use rgroups_core::{AppEvent, Command, Duration, OpId, Uuid};
@@ -79,7 +79,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn ask_for_state(&mut self, life: Life, from: Option<Uuid>, within: Duration) {
+    pub(super) fn ask_for_state(
+        &mut self,
+        life: Incarnation,
+        from: Option<Uuid>,
+        within: Duration,
+    ) {
         self.fetches += 1;
         let op = OpId(FETCHES + self.fetches);
         let call = FetchState { op, from, timeout: within };
@@ -121,8 +126,8 @@ impl Cluster {
         Some(&self.process(name)?.contents)
     }
 
-    pub(super) fn state_requested(&mut self, life: Life, request: u64, by: Uuid) {
-        self.record(Some(life), What::StateRequested(by));
+    pub(super) fn state_requested(&mut self, life: Incarnation, request: u64, by: Uuid) {
+        self.record(Some(life), EventKind::StateRequested(by));
         let padding = self.padding;
         let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         let mut state = (p.contents.len() as u32).to_be_bytes().to_vec();
@@ -137,7 +142,7 @@ impl Cluster {
     }
 
     /// Something of a state that comes in parts.
-    pub(super) fn state_piece(&mut self, life: Life, event: AppEvent) {
+    pub(super) fn state_piece(&mut self, life: Incarnation, event: AppEvent) {
         let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         let (bytes, piece) = match event {
             AppEvent::StateBegins { op, attempt, .. } => {
@@ -155,7 +160,7 @@ impl Cluster {
 
     pub(super) fn state_fetched(
         &mut self,
-        life: Life,
+        life: Incarnation,
         op: OpId,
         result: Result<Option<FetchedState>, StateFailure>,
     ) {
@@ -171,7 +176,7 @@ impl Cluster {
                     p.contents = contents(&state);
                     n = p.contents.len();
                     map = Ok(Some(state.slice(state.len().min(4 + 4 * n)..)));
-                    let taken = What::StateTaken(p.contents.as_slice().into());
+                    let taken = EventKind::StateTaken(p.contents.as_slice().into());
                     self.record(Some(life), taken);
                 }
                 StateEnded::Given(f.provider, n)
@@ -180,7 +185,7 @@ impl Cluster {
         if let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) {
             p.fetches.remove(&op);
         }
-        self.record(Some(life), What::StateFetched(op, ended));
+        self.record(Some(life), EventKind::StateFetched(op, ended));
         self.map_fetched(life, map);
     }
 }

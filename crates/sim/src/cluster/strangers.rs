@@ -4,7 +4,8 @@ use super::Cluster;
 use bytes::Bytes;
 use rgroups_core::node::{Bound, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Command, Time, tag};
+use rgroups_core::types::capabilities;
+use rgroups_core::{Command, Time};
 use std::net::SocketAddr;
 
 impl Cluster {
@@ -13,7 +14,7 @@ impl Cluster {
         let Some(host) = self.host(name) else { return };
         let (plan, from) = (StackPlan::udp(), SocketAddr::from(([10, 255, 255, 253], 7_800)));
         let env = NodeEnv {
-            local: tag::make(&mut self.rng, plan.capabilities()),
+            local: capabilities::make(&mut self.rng, plan.capabilities()),
             name: "foreigner".into(),
             bound: Bound { transport: from, monitor: Some(SocketAddr::new(from.ip(), 7_900)) },
             seed: self.rng.next_u64(),

@@ -45,7 +45,7 @@ fn trio(seed: u64, plan: StackPlan, link: Link) -> Cluster {
 
 fn delivered(cluster: &Cluster, name: &str) -> usize {
     let life = cluster.life(name);
-    let delivered = |f: &&Fact| f.life == life && matches!(f.what, What::Delivered { .. });
+    let delivered = |f: &&Fact| f.life == life && matches!(f.what, EventKind::Delivered { .. });
     cluster.history().facts.iter().filter(delivered).count()
 }
 

@@ -5,14 +5,13 @@ use super::copies::Way;
 use super::member::{Appetite, Unread};
 use super::objects::is_use;
 use super::{Cluster, Happening, admission};
-use crate::addresses;
-use crate::connections::{Exit, Life};
-use crate::history::{MessageId, What};
+use crate::connections::{Exit, Incarnation};
+use crate::history::{EventKind, MessageId};
 use crate::network::Host;
-use crate::panics;
+use crate::{addresses, panics};
 use bytes::Bytes;
 use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
-use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, SendResult, Time, Trace};
+use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, OpResult, Time, Trace};
 
 /// On connections the length goes before the packet.
 const LENGTH_PREFIX: usize = 4;
@@ -25,7 +24,7 @@ enum Ending {
 }
 
 impl Cluster {
-    pub(super) fn turn(&mut self, life: Life) {
+    pub(super) fn turn(&mut self, life: Incarnation) {
         let (now, rows) = (self.now, self.settings.rows);
         let Some(member) = self.member_of(life) else { return };
         let local = member.drift.local(now);
@@ -42,14 +41,14 @@ impl Cluster {
         let inbox = process.take_inbox();
         if rows {
             for op in process.admission.admit(&process.node, &mut commands) {
-                self.record(Some(life), What::Resolved(message_of(op), SendResult::Sent));
+                self.record(Some(life), EventKind::Resolved(message_of(op), OpResult::Sent));
             }
         }
         for command in &commands {
             match command {
                 Command::Call(call) => self.call_begins(life, call.op),
                 Command::FetchState(f) => {
-                    self.record(Some(life), What::FetchesState(f.op, f.timeout));
+                    self.record(Some(life), EventKind::FetchesState(f.op, f.timeout));
                 }
                 _ => {}
             }
@@ -76,7 +75,7 @@ impl Cluster {
     }
 
     /// Runs `f` on the node. A panic ends the process, and the run goes on to tell of it.
-    fn guarded(&mut self, life: Life, f: impl FnOnce(&mut Node)) -> bool {
+    fn guarded(&mut self, life: Incarnation, f: impl FnOnce(&mut Node)) -> bool {
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else {
             return false;
         };
@@ -84,7 +83,7 @@ impl Cluster {
         match panics::guarded(|| f(node)) {
             Ok(()) => true,
             Err(text) => {
-                self.record(Some(life), What::Panicked(text));
+                self.record(Some(life), EventKind::Panicked(text));
                 self.halted = true;
                 false
             }
@@ -92,7 +91,7 @@ impl Cluster {
     }
 
     /// Does what the node wants done, and notes what it tells.
-    fn drain(&mut self, life: Life, local: Time) {
+    fn drain(&mut self, life: Incarnation, local: Time) {
         let mut ending = self.drain_polls(life, local);
         if ending.is_some() {
             let stopped = self.guarded(life, |node| {
@@ -112,16 +111,16 @@ impl Cluster {
         let timer = process.node.poll_deadline().is_some();
         let connections = self.streams.open_at(life);
         if ending != Ending::Failed {
-            self.record(Some(life), What::Handles { connections, timer });
+            self.record(Some(life), EventKind::Handles { connections, timer });
         }
-        self.record(Some(life), What::Unserved(unserved));
-        self.record(Some(life), What::TokensOutstanding(unresolved));
+        self.record(Some(life), EventKind::Unserved(unserved));
+        self.record(Some(life), EventKind::TokensOutstanding(unresolved));
         let confirmed = ending == Ending::Left { confirmed: true };
-        self.record(Some(life), What::Left { confirmed });
+        self.record(Some(life), EventKind::Left { confirmed });
         self.end_process(life, Exit::Orderly);
     }
 
-    fn drain_polls(&mut self, life: Life, local: Time) -> Option<Ending> {
+    fn drain_polls(&mut self, life: Incarnation, local: Time) -> Option<Ending> {
         let mut ending = None;
         let host = self.history.lives[life.0].host;
         while let Some((_, fact)) = self.node_of(life)?.poll_trace() {
@@ -155,21 +154,26 @@ impl Cluster {
         ending
     }
 
-    fn node_of(&mut self, life: Life) -> Option<&mut Node> {
+    fn node_of(&mut self, life: Incarnation) -> Option<&mut Node> {
         Some(&mut self.member_of(life)?.process.as_mut()?.node)
     }
 
-    fn note_trace(&mut self, life: Life, fact: Trace) {
+    fn note_trace(&mut self, life: Incarnation, fact: Trace) {
         if let Trace::Purged { of, upto } = fact {
             let behind = self.who_lacks(life, of, upto);
             if !behind.is_empty() {
-                self.record(Some(life), What::PurgedTooEarly { of, upto, behind });
+                self.record(Some(life), EventKind::PurgedTooEarly { of, upto, behind });
             }
         }
-        self.record(Some(life), What::Trace(fact));
+        self.record(Some(life), EventKind::Trace(fact));
     }
 
-    fn tell_application(&mut self, life: Life, local: Time, event: AppEvent) -> Option<Ending> {
+    fn tell_application(
+        &mut self,
+        life: Incarnation,
+        local: Time,
+        event: AppEvent,
+    ) -> Option<Ending> {
         if self.map_takes(life, &event) {
             return None;
         }
@@ -178,21 +182,21 @@ impl Cluster {
                 self.deliver(life, delivery);
                 return None;
             }
-            AppEvent::Row(row) => {
+            AppEvent::Run(row) => {
                 self.deliver(life, row.into());
                 return None;
             }
-            AppEvent::NotUniform => What::NotUniform,
-            AppEvent::Undelivered { by } => What::Undelivered(by),
-            AppEvent::View(v) => What::View(v),
+            AppEvent::NotUniform => EventKind::NotUniform,
+            AppEvent::Undelivered { by } => EventKind::Undelivered(by),
+            AppEvent::View(v) => EventKind::View(v),
             AppEvent::Resolved { op, result } if is_use(op) => {
                 self.used(life, op, result);
                 return None;
             }
             AppEvent::Resolved { op, result } if super::flushes::is_flush(op) => {
-                What::Flushed(op, result)
+                EventKind::Flushed(op, result)
             }
-            AppEvent::LockLost { hold, why } => What::LockLost(hold, why),
+            AppEvent::LockLost { hold, why } => EventKind::LockLost(hold, why),
             AppEvent::Resolved { op, result } if is_call(op) => {
                 self.call_ended(life, op, result);
                 return None;
@@ -203,14 +207,14 @@ impl Cluster {
             }
             AppEvent::Resolved { op, result } => {
                 self.member_of(life)?.process.as_mut()?.admission.answered(op);
-                What::Resolved(message_of(op), result)
+                EventKind::Resolved(message_of(op), result)
             }
-            AppEvent::Blocked { op, by, .. } => What::Blocked(op.map(message_of), by),
-            AppEvent::Suspected(s) => What::ToldOfSuspect(s.member),
-            AppEvent::Rejoining { reason } => What::Rejoining(reason),
+            AppEvent::Blocked { op, by, .. } => EventKind::Blocked(op.map(message_of), by),
+            AppEvent::Suspected(s) => EventKind::ToldOfSuspect(s.member),
+            AppEvent::Rejoining { reason } => EventKind::Rejoining(reason),
             AppEvent::Disconnected { confirmed } => return Some(Ending::Left { confirmed }),
             AppEvent::ConnectFailed { reason } => {
-                self.record(Some(life), What::ConnectFailed(reason));
+                self.record(Some(life), EventKind::ConnectFailed(reason));
                 return Some(Ending::Failed);
             }
             AppEvent::StateRequested { request, by } => {
@@ -234,14 +238,14 @@ impl Cluster {
         None
     }
 
-    fn deliver(&mut self, life: Life, delivery: Delivery) {
+    fn deliver(&mut self, life: Incarnation, delivery: Delivery) {
         let Delivery { from, multicast, messages } = delivery;
         for m in messages {
             let bytes = m.length() as u64;
             let named = self.payloads.identify(from, multicast, &m.body);
             let what = match named {
-                Ok(message) => What::Delivered { message, from, multicast },
-                Err(why) => What::Garbled { from, why },
+                Ok(message) => EventKind::Delivered { message, from, multicast },
+                Err(why) => EventKind::Garbled { from, why },
             };
             self.record(Some(life), what);
             let single = Delivery { from, multicast, messages: vec![m] };
@@ -262,7 +266,7 @@ impl Cluster {
     }
 
     /// The application takes what it wants at the moment.
-    pub(super) fn consume(&mut self, life: Life) {
+    pub(super) fn consume(&mut self, life: Incarnation) {
         let Some(member) = self.member_of(life) else { return };
         let appetite = member.appetite;
         let Some(process) = member.process.as_mut() else { return };
@@ -275,7 +279,7 @@ impl Cluster {
                 let all = std::mem::take(&mut process.unread);
                 let taken: Vec<MessageId> = all.iter().filter_map(|u| u.message).collect();
                 all.into_iter().for_each(|u| member.take(u));
-                taken.into_iter().for_each(|m| self.record(Some(life), What::Taken(m)));
+                taken.into_iter().for_each(|m| self.record(Some(life), EventKind::Taken(m)));
                 let delay = self.settings.turn_delay;
                 self.wake(life, delay);
             }
@@ -292,7 +296,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn consume_one(&mut self, life: Life) {
+    pub(super) fn consume_one(&mut self, life: Incarnation) {
         let delay = self.settings.turn_delay;
         let Some(member) = self.member_of(life) else { return };
         let appetite = member.appetite;
@@ -304,19 +308,19 @@ impl Cluster {
         if let Some(u) = process.unread.pop_front() {
             let taken = u.message;
             member.take(u);
-            taken.into_iter().for_each(|m| self.record(Some(life), What::Taken(m)));
+            taken.into_iter().for_each(|m| self.record(Some(life), EventKind::Taken(m)));
             self.wake(life, delay);
         }
         self.consume(life);
     }
 
     /// Notes what a packet must not be: too large, or an unreliable message again.
-    fn watch_packet(&mut self, life: Life, way: Way, packet: &[u8]) {
+    fn watch_packet(&mut self, life: Incarnation, way: Way, packet: &[u8]) {
         if packet.len() > self.packet_limit {
-            self.record(Some(life), What::OversizedPacket(packet.len()));
+            self.record(Some(life), EventKind::OversizedPacket(packet.len()));
         }
         for m in self.unreliable.leave(way, packet) {
-            self.record(Some(life), What::SentAgain(m));
+            self.record(Some(life), EventKind::SentAgain(m));
         }
     }
 
@@ -359,7 +363,7 @@ impl Cluster {
         }
     }
 
-    fn plan_next_turn(&mut self, life: Life) {
+    fn plan_next_turn(&mut self, life: Incarnation) {
         let now = self.now;
         let Some(member) = self.member_of(life) else { return };
         let drift = member.drift;

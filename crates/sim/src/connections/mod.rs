@@ -9,8 +9,10 @@ mod stream;
 use crate::filter_stream::filter_frames;
 use crate::network::{Host, Network};
 use bytes::Bytes;
-use rgroups_core::net::ConnId;
-use rgroups_core::node::{self, Port, RawEvent, RawOp};
+use rgroups_core::node::{
+    Port, RawEvent, RawOp, {self},
+};
+use rgroups_core::stack::net::ConnId;
 use rgroups_core::{Duration, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +20,7 @@ use stream::{Closing, End, Segment, Stream};
 
 /// One incarnation of a node: a process from its start to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Life(pub usize);
+pub struct Incarnation(pub usize);
 
 /// Properties of the simulated kernels.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +111,7 @@ pub enum Effect {
     /// Call [`Streams::step`] then.
     Plan(Time, Step),
     /// Tell a process.
-    Tell(Life, RawEvent),
+    Tell(Incarnation, RawEvent),
 }
 
 /// What connections need from their surroundings.
@@ -131,7 +133,7 @@ pub struct Streams {
     /// What the kernels are like.
     pub kernel: Kernel,
     streams: BTreeMap<u64, Stream>,
-    ends: BTreeMap<(Life, ConnId), (u64, End)>,
+    ends: BTreeMap<(Incarnation, ConnId), (u64, End)>,
     listeners: BTreeMap<SocketAddr, Listener>,
     hosts: BTreeMap<IpAddr, Host>,
     dark: BTreeSet<Host>,
@@ -141,7 +143,7 @@ pub struct Streams {
 
 #[derive(Debug)]
 struct Listener {
-    life: Life,
+    life: Incarnation,
     port: Port,
     /// Accepted by the kernel, not yet taken by the process.
     waiting: usize,
@@ -175,7 +177,7 @@ impl Streams {
     }
 
     /// `life` listens at `at`.
-    pub fn listen(&mut self, life: Life, port: Port, at: SocketAddr) {
+    pub fn listen(&mut self, life: Incarnation, port: Port, at: SocketAddr) {
         self.listeners.insert(at, Listener { life, port, waiting: 0 });
     }
 
@@ -188,13 +190,13 @@ impl Streams {
 
     /// How many connections are known to a process of `life`.
     #[must_use]
-    pub fn open_at(&self, life: Life) -> usize {
+    pub fn open_at(&self, life: Incarnation) -> usize {
         self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX))).count()
     }
 
     /// Who is at the other end of each connection that stands between the transport of `life` and another.
     #[must_use]
-    pub fn peers_of(&self, life: Life) -> Vec<Life> {
+    pub fn peers_of(&self, life: Incarnation) -> Vec<Incarnation> {
         let ends = self.ends.range((life, ConnId(0))..=(life, ConnId(u64::MAX)));
         let peers = ends.filter_map(|(_, (id, end))| {
             let stream = self.streams.get(id).filter(|s| s.port == Port::Transport)?;
@@ -204,7 +206,7 @@ impl Streams {
     }
 
     /// `life` wants something done. Datagrams and the end of the process are not handled here.
-    pub fn op(&mut self, host: Host, life: Life, op: RawOp, around: &mut Surroundings<'_>) {
+    pub fn op(&mut self, host: Host, life: Incarnation, op: RawOp, around: &mut Surroundings<'_>) {
         match op {
             RawOp::Connect { conn, port, to } => self.connect((host, life), conn, port, to, around),
             RawOp::Write { conn, bytes } => self.write(life, conn, bytes, around),
@@ -223,7 +225,7 @@ impl Streams {
 
     fn connect(
         &mut self,
-        (host, life): (Host, Life),
+        (host, life): (Host, Incarnation),
         conn: ConnId,
         port: Port,
         to: SocketAddr,
@@ -242,7 +244,13 @@ impl Streams {
         }
     }
 
-    fn write(&mut self, life: Life, conn: ConnId, bytes: Bytes, around: &mut Surroundings<'_>) {
+    fn write(
+        &mut self,
+        life: Incarnation,
+        conn: ConnId,
+        bytes: Bytes,
+        around: &mut Surroundings<'_>,
+    ) {
         let Some(&(id, end)) = self.ends.get(&(life, conn)) else { return };
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let bytes = match stream.host(end.other()) {
@@ -362,7 +370,7 @@ impl Streams {
     }
 
     /// A process has taken an event out of its kernel's buffers: there is room again.
-    pub fn taken(&mut self, life: Life, event: &RawEvent, around: &mut Surroundings<'_>) {
+    pub fn taken(&mut self, life: Incarnation, event: &RawEvent, around: &mut Surroundings<'_>) {
         match event {
             RawEvent::Received { conn, bytes } => {
                 let Some(&(id, end)) = self.ends.get(&(life, *conn)) else { return };
@@ -378,7 +386,7 @@ impl Streams {
             }
             RawEvent::Datagram { .. }
             | RawEvent::Discovery { .. }
-            | RawEvent::NobodyThere
+            | RawEvent::NoHubPeers
             | RawEvent::Connected { .. }
             | RawEvent::ConnectFailed { .. }
             | RawEvent::Written { .. }
@@ -387,7 +395,13 @@ impl Streams {
     }
 
     /// A process is gone.
-    pub fn exit(&mut self, host: Host, life: Life, how: Exit, around: &mut Surroundings<'_>) {
+    pub fn exit(
+        &mut self,
+        host: Host,
+        life: Incarnation,
+        how: Exit,
+        around: &mut Surroundings<'_>,
+    ) {
         self.listeners.retain(|_, l| l.life != life);
         if how == Exit::PowerOff {
             self.dark.insert(host);
@@ -409,7 +423,7 @@ impl Streams {
     }
 
     /// Drops one connection of `life` as a failing network does: both sides see a reset.
-    pub fn reset_all(&mut self, life: Life, around: &mut Surroundings<'_>) {
+    pub fn reset_all(&mut self, life: Incarnation, around: &mut Surroundings<'_>) {
         let mine: Vec<u64> = self
             .ends
             .range((life, ConnId(0))..=(life, ConnId(u64::MAX)))
@@ -443,7 +457,7 @@ impl Streams {
 
     fn tell_closed(
         &mut self,
-        told: Option<(Life, ConnId)>,
+        told: Option<(Incarnation, ConnId)>,
         reset: bool,
         around: &mut Surroundings<'_>,
     ) {

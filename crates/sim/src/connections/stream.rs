@@ -1,11 +1,11 @@
 //! One connection: two ends, and what is under way in each direction.
 
-use super::{Effect, Kernel, Life, Step, Surroundings};
+use super::{Effect, Incarnation, Kernel, Step, Surroundings};
 use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
-use rgroups_core::net::ConnId;
 use rgroups_core::node::{Port, RawEvent};
+use rgroups_core::stack::net::ConnId;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
@@ -57,11 +57,11 @@ enum Holder {
     /// Nobody has accepted yet.
     Nobody,
     /// Asked, not answered.
-    Opening(Life, ConnId),
+    Opening(Incarnation, ConnId),
     /// Asked, not answered, and closed meanwhile: what is queued goes out once it stands.
     ClosedOpening,
     /// Connected.
-    Open(Life, ConnId),
+    Open(Incarnation, ConnId),
     /// Closed by its process, or the process is gone.
     Gone,
 }
@@ -123,7 +123,7 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn opening(
-        (host, life): (Host, Life),
+        (host, life): (Host, Incarnation),
         conn: ConnId,
         port: Port,
         to: SocketAddr,
@@ -162,14 +162,19 @@ impl Stream {
     }
 
     /// The listener's kernel accepts; returns the opener's ephemeral address.
-    pub(super) fn accept(&mut self, life: Life, conn: ConnId, answer_at: Time) -> SocketAddr {
+    pub(super) fn accept(
+        &mut self,
+        life: Incarnation,
+        conn: ConnId,
+        answer_at: Time,
+    ) -> SocketAddr {
         self.acceptor.holder = Holder::Open(life, conn);
         self.acceptor.last_arrival = answer_at;
         let Host(host) = self.host_of(End::Opener);
         crate::addresses::ephemeral(Host(host), conn)
     }
 
-    pub(super) fn establish(&mut self) -> Option<(Life, ConnId)> {
+    pub(super) fn establish(&mut self) -> Option<(Incarnation, ConnId)> {
         match self.opener.holder {
             Holder::Opening(life, conn) => {
                 self.opener.holder = Holder::Open(life, conn);
@@ -184,7 +189,7 @@ impl Stream {
     }
 
     /// Opening failed; an acceptor that has already been told will see a reset on its first write.
-    pub(super) fn fail(&mut self) -> Option<(Life, ConnId)> {
+    pub(super) fn fail(&mut self) -> Option<(Incarnation, ConnId)> {
         match std::mem::replace(&mut self.opener.holder, Holder::Gone) {
             Holder::Opening(life, conn) => Some((life, conn)),
             Holder::ClosedOpening | Holder::Nobody | Holder::Gone => None,
@@ -196,7 +201,7 @@ impl Stream {
     }
 
     /// The process at `end`, if it still holds it.
-    pub(super) fn open_at(&self, end: End) -> Option<(Life, ConnId)> {
+    pub(super) fn open_at(&self, end: End) -> Option<(Incarnation, ConnId)> {
         match self.at(end).holder {
             Holder::Open(life, conn) => Some((life, conn)),
             Holder::Nobody | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,
@@ -311,7 +316,7 @@ impl Stream {
         how: Closing,
         kernel: &Kernel,
         around: &mut Surroundings<'_>,
-    ) -> Option<(Life, ConnId)> {
+    ) -> Option<(Incarnation, ConnId)> {
         let held_by = match self.at(end).holder {
             Holder::Open(life, conn) => (life, conn),
             Holder::Opening(life, conn) if how == Closing::Orderly => {
@@ -350,7 +355,7 @@ impl Stream {
     }
 
     /// `end` is void from now on. Returns who must be told.
-    pub(super) fn shut(&mut self, end: End) -> Option<(Life, ConnId)> {
+    pub(super) fn shut(&mut self, end: End) -> Option<(Incarnation, ConnId)> {
         let told = match self.at(end).holder {
             Holder::Open(life, conn) => Some((life, conn)),
             Holder::Nobody | Holder::Opening(..) | Holder::ClosedOpening | Holder::Gone => None,

@@ -5,8 +5,8 @@ use crate::network::Link;
 
 const A: Host = Host(0);
 const B: Host = Host(1);
-const LIFE_A: Life = Life(0);
-const LIFE_B: Life = Life(1);
+const LIFE_A: Incarnation = Incarnation(0);
+const LIFE_B: Incarnation = Incarnation(1);
 const CONN: ConnId = ConnId(1);
 
 /// Two hosts; the process on B listens.
@@ -16,7 +16,7 @@ struct Pair {
     rng: Rng,
     agenda: Agenda<Step>,
     now: Time,
-    told: Vec<(Life, RawEvent)>,
+    told: Vec<(Incarnation, RawEvent)>,
     /// B's process does not take anything out of its kernel.
     frozen: bool,
 }
@@ -61,7 +61,7 @@ impl Pair {
         }
     }
 
-    fn op(&mut self, host: Host, life: Life, op: RawOp) {
+    fn op(&mut self, host: Host, life: Incarnation, op: RawOp) {
         self.with(|s, around| s.op(host, life, op, around));
     }
 
@@ -91,7 +91,7 @@ impl Pair {
         bytes.flatten().collect()
     }
 
-    fn was_told(&self, life: Life, wanted: impl Fn(&RawEvent) -> bool) -> bool {
+    fn was_told(&self, life: Incarnation, wanted: impl Fn(&RawEvent) -> bool) -> bool {
         self.told.iter().any(|(l, e)| *l == life && wanted(e))
     }
 }

@@ -1,6 +1,6 @@
 //! Which changes of the membership came one after the other, and which at once.
 
-use crate::history::{History, What};
+use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time, Trace};
 use std::collections::BTreeMap;
 
@@ -101,13 +101,13 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
     let mut changes = Vec::new();
     for f in &h.facts {
         let change = match &f.what {
-            What::Started => Change::Join,
-            What::LeaveAsked => Change::Leave,
-            What::Died { .. } => Change::Crash,
-            What::Trace(Trace::Suspected { .. }) => Change::Suspect,
-            What::Trace(Trace::Unsuspected { .. }) => Change::Unsuspect,
-            What::Trace(Trace::Merge { step: "started" }) => Change::MergeStart,
-            What::View(v) => {
+            EventKind::Started => Change::Join,
+            EventKind::LeaveAsked => Change::Leave,
+            EventKind::Died { .. } => Change::Crash,
+            EventKind::Trace(Trace::Suspected { .. }) => Change::Suspect,
+            EventKind::Trace(Trace::Unsuspected { .. }) => Change::Unsuspect,
+            EventKind::Trace(Trace::Merge { step: "started" }) => Change::MergeStart,
+            EventKind::View(v) => {
                 let before = led_by.insert(f.life, v.coordinator());
                 if before.is_some_and(|b| b != v.coordinator()) {
                     changes.push((f.at, Change::Coordinator));
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::oracle::made::{A, B, C, push_at, trio};
 
-    fn counted(events: &[(u64, What)]) -> BTreeMap<(Change, Change, Order), u64> {
+    fn counted(events: &[(u64, EventKind)]) -> BTreeMap<(Change, Change, Order), u64> {
         let mut h = trio();
         h.facts.clear();
         for ((at, what), life) in events.iter().cloned().zip([A, B, C]) {
@@ -142,14 +142,14 @@ mod tests {
 
     #[test]
     fn two_changes_within_seconds_have_an_order() {
-        let crash = What::Died { power_off: false };
-        let c = counted(&[(0, What::Started), (500, crash), (60_000, What::LeaveAsked)]);
+        let crash = EventKind::Died { power_off: false };
+        let c = counted(&[(0, EventKind::Started), (500, crash), (60_000, EventKind::LeaveAsked)]);
         assert_eq!(c, [((Change::Join, Change::Crash, Order::Then), 1)].into());
     }
 
     #[test]
     fn two_changes_at_once_have_none() {
-        let c = counted(&[(0, What::Started), (5, What::LeaveAsked)]);
+        let c = counted(&[(0, EventKind::Started), (5, EventKind::LeaveAsked)]);
         let both = [(Change::Join, Change::Leave), (Change::Leave, Change::Join)];
         assert_eq!(c, both.map(|(a, b)| ((a, b, Order::AtOnce), 1)).into());
     }

@@ -1,9 +1,9 @@
 //! How waits end: every one has several ends, and each should be seen.
 
 use crate::cluster::StateEnded;
-use crate::history::{History, MessageId, What};
-use rgroups_core::app::{StateEnd, SyncEnd};
-use rgroups_core::{SendRefusal, SendResult};
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::stack::app::{StateEnd, SyncEnd};
+use rgroups_core::{OpResult, SendRefusal};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A wait and its end.
@@ -44,7 +44,7 @@ pub enum Wait {
     /// Tails were repaired before a view.
     TailRepaired,
     /// They could not be.
-    TailUnknown,
+    FlushIncomplete,
     /// A merge ended with its view.
     MergeInstalled,
     /// It was given up.
@@ -75,7 +75,7 @@ impl Wait {
         Wait::StateNoProvider,
         Wait::StateTimedOut,
         Wait::TailRepaired,
-        Wait::TailUnknown,
+        Wait::FlushIncomplete,
         Wait::MergeInstalled,
         Wait::MergeCancelled,
         Wait::SuspicionVerified,
@@ -103,7 +103,7 @@ impl Wait {
             Wait::StateNoProvider => "state: no provider",
             Wait::StateTimedOut => "state: timed out",
             Wait::TailRepaired => "tail repair: done",
-            Wait::TailUnknown => "tail repair: unknown",
+            Wait::FlushIncomplete => "tail repair: unknown",
             Wait::MergeInstalled => "merge: installed",
             Wait::MergeCancelled => "merge: cancelled",
             Wait::SuspicionVerified => "suspicion: verified",
@@ -118,17 +118,17 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<Wait, u64>) {
     let mut joined = BTreeSet::new();
     for f in &h.facts {
         let wait = match &f.what {
-            What::Blocked(Some(m), _) => {
+            EventKind::Blocked(Some(m), _) => {
                 blocked.insert(*m);
                 None
             }
-            What::Resolved(m, how) => end_of_send(how, blocked.contains(m)),
-            What::View(_) => joined.insert(f.life).then_some(Wait::JoinView),
-            What::ConnectFailed(_) => Some(Wait::JoinFailed),
-            What::Left { confirmed: true } => Some(Wait::LeaveConfirmed),
-            What::Left { confirmed: false } => Some(Wait::LeaveTimedOut),
-            What::StateFetched(_, end) => end_of_state(end),
-            What::Trace(t) => end_in_trace(t),
+            EventKind::Resolved(m, how) => end_of_send(how, blocked.contains(m)),
+            EventKind::View(_) => joined.insert(f.life).then_some(Wait::JoinView),
+            EventKind::ConnectFailed(_) => Some(Wait::JoinFailed),
+            EventKind::Left { confirmed: true } => Some(Wait::LeaveConfirmed),
+            EventKind::Left { confirmed: false } => Some(Wait::LeaveTimedOut),
+            EventKind::StateFetched(_, end) => end_of_state(end),
+            EventKind::Trace(t) => end_in_trace(t),
             _ => None,
         };
         if let Some(wait) = wait {
@@ -137,19 +137,19 @@ pub(super) fn count(h: &History, counts: &mut BTreeMap<Wait, u64>) {
     }
 }
 
-fn end_of_send(how: &SendResult, waited: bool) -> Option<Wait> {
+fn end_of_send(how: &OpResult, waited: bool) -> Option<Wait> {
     match how {
-        SendResult::Synced(o) => Some(match o.end {
+        OpResult::Synced(o) => Some(match o.end {
             SyncEnd::Complete if o.left.is_empty() => Wait::SyncComplete,
             SyncEnd::Complete => Wait::SyncReceiverLeft,
             SyncEnd::TimedOut | SyncEnd::Abandoned => Wait::SyncTimedOut,
             SyncEnd::Closed => Wait::SyncClosed,
         }),
         _ if !waited => None,
-        SendResult::Sent => Some(Wait::CreditCame),
-        SendResult::Refused(SendRefusal::NotSent { .. }) => Some(Wait::CreditDeadline),
-        SendResult::Refused(SendRefusal::NotMember(_)) => Some(Wait::CreditReceiverLeft),
-        SendResult::Refused(SendRefusal::Closed) => Some(Wait::CreditClosed),
+        OpResult::Sent => Some(Wait::CreditCame),
+        OpResult::Refused(SendRefusal::NotSent { .. }) => Some(Wait::CreditDeadline),
+        OpResult::Refused(SendRefusal::NotMember(_)) => Some(Wait::CreditReceiverLeft),
+        OpResult::Refused(SendRefusal::Closed) => Some(Wait::CreditClosed),
         _ => None,
     }
 }
@@ -170,7 +170,7 @@ fn end_in_trace(t: &rgroups_core::Trace) -> Option<Wait> {
     use rgroups_core::Trace;
     match t {
         Trace::TailRepair { step: "repaired", .. } => Some(Wait::TailRepaired),
-        Trace::TailUnknown { .. } => Some(Wait::TailUnknown),
+        Trace::FlushIncomplete { .. } => Some(Wait::FlushIncomplete),
         Trace::Merge { step: "installed" } => Some(Wait::MergeInstalled),
         Trace::Merge { step: "cancelled" } => Some(Wait::MergeCancelled),
         Trace::Suspected { .. } => Some(Wait::SuspicionVerified),

@@ -1,16 +1,14 @@
 //! What a node is given, and what the world learns of what it makes of it.
 
-use crate::addresses;
 use crate::headers::kind_of;
-use crate::history::{MessageId, What};
+use crate::history::{EventKind, MessageId};
 use crate::network::Host;
-use crate::payload;
+use crate::{addresses, payload};
 use bytes::Bytes;
 use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::stack::app;
 use rgroups_core::wire::{Body, Flags, Frame, Message};
-use rgroups_core::{
-    AppEvent, Command, Dir, Event, Evidence, OpId, Suspicion, Time, Trace, Uuid, app,
-};
+use rgroups_core::{AppEvent, Command, Dir, Event, Evidence, OpId, Suspicion, Time, Trace, Uuid};
 
 /// What a node is given.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,7 +25,7 @@ pub(super) enum Input {
     Tick,
     /// From now on it is deliberately wrong.
     #[cfg(feature = "mutants")]
-    Mutant(rgroups_core::mutants::Mutant),
+    Mutant(rgroups_core::stack::mutants::Mutant),
 }
 
 impl Input {
@@ -41,7 +39,11 @@ impl Input {
 }
 
 /// Gives a node something: what the oracles want to know of what it does, and what it sends.
-pub(super) fn feed(node: &mut Node, input: &Input, now: Time) -> (Vec<What>, Vec<(Cast, Bytes)>) {
+pub(super) fn feed(
+    node: &mut Node,
+    input: &Input,
+    now: Time,
+) -> (Vec<EventKind>, Vec<(Cast, Bytes)>) {
     match input.clone() {
         Input::Connect => {
             node.submit(now, Command::Connect { cluster: Bytes::from_static(b"explore") });
@@ -52,7 +54,8 @@ pub(super) fn feed(node: &mut Node, input: &Input, now: Time) -> (Vec<What>, Vec
                 message.flags |= Flags::OOB;
             }
             let op = Some(OpId(u64::from(id.0)));
-            let send = app::Send { op, message, try_only: false, deadline: None, sync: None };
+            let send =
+                app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
             node.submit(now, Command::Send(send));
         }
         Input::Packet { discovery: true, bytes, .. } => {
@@ -75,8 +78,8 @@ pub(super) fn feed(node: &mut Node, input: &Input, now: Time) -> (Vec<What>, Vec
     node.end_turn(now);
     let (mut facts, mut sent) = (Vec::new(), Vec::new());
     while let Some((_, fact)) = node.poll_trace() {
-        if matches!(fact, Trace::ViewPassed { .. } | Trace::TailUnknown { .. }) {
-            facts.push(What::Trace(fact));
+        if matches!(fact, Trace::ViewPassed { .. } | Trace::FlushIncomplete { .. }) {
+            facts.push(EventKind::Trace(fact));
         }
     }
     while let Some(event) = node.poll_app() {
@@ -91,22 +94,22 @@ pub(super) fn feed(node: &mut Node, input: &Input, now: Time) -> (Vec<What>, Vec
     (facts, sent)
 }
 
-fn told(event: AppEvent) -> Vec<What> {
+fn told(event: AppEvent) -> Vec<EventKind> {
     match event {
-        AppEvent::View(v) => vec![What::View(v)],
-        AppEvent::Row(row) => told(AppEvent::Deliver(row.into())),
+        AppEvent::View(v) => vec![EventKind::View(v)],
+        AppEvent::Run(row) => told(AppEvent::Deliver(row.into())),
         AppEvent::Deliver(d) => {
             let (from, multicast) = (d.from, d.multicast);
             let contents =
                 d.messages.iter().map(|m| m.body.as_bytes().cloned().unwrap_or_default());
             let what = |content: Bytes| match payload::read(&content) {
-                Some(message) => What::Delivered { message, from, multicast },
-                None => What::Garbled { from, why: "the content is wrong" },
+                Some(message) => EventKind::Delivered { message, from, multicast },
+                None => EventKind::Garbled { from, why: "the content is wrong" },
             };
             contents.map(what).collect()
         }
         AppEvent::Resolved { op, result } => {
-            vec![What::Resolved(MessageId(op.0 as u32), result)]
+            vec![EventKind::Resolved(MessageId(op.0 as u32), result)]
         }
         _ => Vec::new(),
     }

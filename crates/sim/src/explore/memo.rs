@@ -3,14 +3,16 @@
 
 use super::input::{Input, feed};
 use crate::addresses;
-use crate::history::What;
+use crate::history::EventKind;
 use crate::network::Host;
 use bytes::Bytes;
 use rgroups_core::node::{Cast, Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::{Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::{self, Write};
+use std::fmt::{
+    Write, {self},
+};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,7 +39,7 @@ struct State {
 pub(super) struct Step {
     pub(super) to: StateId,
     /// What the oracles want to know of it.
-    pub(super) facts: Vec<What>,
+    pub(super) facts: Vec<EventKind>,
     /// The packets that it sent, once for each node that they go to.
     pub(super) packets: Vec<InputId>,
 }
@@ -250,10 +252,10 @@ impl Memo {
 }
 
 /// Oracles look at the order of these facts, and of a member that does not know also when.
-fn seen_after(seen: u64, fact: &What, now: Time) -> u64 {
+fn seen_after(seen: u64, fact: &EventKind, now: Time) -> u64 {
     let mut h = DefaultHasher::new();
     (seen, format!("{fact:?}")).hash(&mut h);
-    if matches!(fact, What::Trace(Trace::TailUnknown { .. })) {
+    if matches!(fact, EventKind::Trace(Trace::FlushIncomplete { .. })) {
         now.0.hash(&mut h);
     }
     h.finish()

@@ -4,7 +4,9 @@ use super::Limits;
 use super::situation::{Scene, Situation};
 use super::world::{Choice, Happened, World, record};
 use crate::history::History;
-use crate::oracle::{self, Conditions, Violation};
+use crate::oracle::{
+    Conditions, Violation, {self},
+};
 use rgroups_core::{Duration, Time};
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -3,13 +3,13 @@
 use super::input::Input;
 use super::memo::Memo;
 use super::world::{World, record};
-use crate::addresses;
-use crate::history::{Fact, History, MessageId, SentMessage, What};
+use crate::history::{EventKind, Fact, History, MessageId, SentMessage};
 use crate::network::Host;
-use crate::payload;
+use crate::{addresses, payload};
 use rgroups_core::node::{Bound, NodeEnv};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Duration, Rng, tag};
+use rgroups_core::types::capabilities;
+use rgroups_core::{Duration, Rng};
 
 /// Which member is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Situation {
     pub victim: Victim,
     /// A deliberately wrong protocol.
     #[cfg(feature = "mutants")]
-    pub mutant: Option<rgroups_core::mutants::Mutant>,
+    pub mutant: Option<rgroups_core::stack::mutants::Mutant>,
 }
 
 /// What each survivor got of the victim's messages 1 to 6, of which 4 is out of band: message 1 all
@@ -109,12 +109,16 @@ impl Situation {
 impl Scene {
     fn start(&mut self, name: &str, capabilities: u8, rng: &mut Rng) {
         let host = Host(self.world.sites.len());
-        let id = tag::make(rng, capabilities);
+        let id = capabilities::make(rng, capabilities);
         let bound = Bound { transport: addresses::transport(host), monitor: None };
         let seed = rng.next_u64();
         let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
         let life = self.history.add_life(host, name.to_owned(), id);
-        self.history.facts.push(Fact { at: self.world.now, life: Some(life), what: What::Started });
+        self.history.facts.push(Fact {
+            at: self.world.now,
+            life: Some(life),
+            what: EventKind::Started,
+        });
         let state = self.memo.add(env);
         let Scene { memo, world, history } = self;
         world.start(state, memo, &mut |at, site, what| record(history, at, site, &what));
@@ -134,7 +138,7 @@ impl Scene {
     /// A multicast of node `at`.
     fn send(&mut self, at: usize, oob: bool) {
         let id = MessageId(self.history.messages.len() as u32);
-        let sender = crate::connections::Life(at);
+        let sender = crate::connections::Incarnation(at);
         self.history.messages.push(SentMessage {
             sender,
             to: None,
@@ -145,7 +149,7 @@ impl Scene {
             size: payload::SMALLEST,
             sync: None,
         });
-        let sent = Fact { at: self.world.now, life: Some(sender), what: What::Sent(id) };
+        let sent = Fact { at: self.world.now, life: Some(sender), what: EventKind::Sent(id) };
         self.history.facts.push(sent);
         self.give(at, Input::Send { id, oob });
     }

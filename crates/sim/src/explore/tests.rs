@@ -55,27 +55,27 @@ fn breaks(situation: &Situation, limits: &Limits) -> Vec<&'static str> {
 }
 
 #[cfg(feature = "mutants")]
-fn wrong(mutant: rgroups_core::mutants::Mutant) -> Situation {
+fn wrong(mutant: rgroups_core::stack::mutants::Mutant) -> Situation {
     Situation { mutant: Some(mutant), ..Situation::new(Victim::Member) }
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn without_the_repair_the_survivors_differ_and_that_is_noticed() {
-    let mutant = rgroups_core::mutants::Mutant::TailsNotRepaired;
+    let mutant = rgroups_core::stack::mutants::Mutant::TailsNotRepaired;
     assert!(breaks(&wrong(mutant), &limits(0, 0)).contains(&"C11a"));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn a_decider_that_does_not_wait_for_the_others_is_noticed() {
-    let mutant = rgroups_core::mutants::Mutant::ReportsNotAwaited;
+    let mutant = rgroups_core::stack::mutants::Mutant::ReportsNotAwaited;
     assert!(breaks(&wrong(mutant), &limits(0, 0)).contains(&"C11a"));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn a_view_that_is_installed_although_another_one_took_its_place_is_noticed() {
-    let mutant = rgroups_core::mutants::Mutant::ReplacedViewInstalled;
+    let mutant = rgroups_core::stack::mutants::Mutant::ReplacedViewInstalled;
     assert!(breaks(&wrong(mutant), &limits(1, 1)).contains(&"C11a"));
 }

@@ -2,8 +2,8 @@
 
 use super::input::Input;
 use super::memo::{InputId, Memo, StateId, Step};
-use crate::connections::Life;
-use crate::history::{Fact, History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History};
 use rgroups_core::{Duration, Time};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
@@ -257,11 +257,11 @@ impl World {
 
 /// Writes what happens to a history.
 pub(super) fn record(h: &mut History, at: Time, site: usize, what: &Happened) {
-    let life = Some(Life(site));
+    let life = Some(Incarnation(site));
     let mut push = |what| h.facts.push(Fact { at, life, what });
     match what {
         Happened::Did(step) => step.facts.iter().for_each(|fact| push(fact.clone())),
-        Happened::Died => push(What::Died { power_off: false }),
+        Happened::Died => push(EventKind::Died { power_off: false }),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The facts of a run, indexed by incarnation.
 
-use super::{Fact, Phase, What};
-use crate::connections::Life;
+use super::{EventKind, Fact, Phase};
+use crate::connections::Incarnation;
 use rgroups_core::Trace;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -20,19 +20,19 @@ pub struct Facts {
 /// Positions in the list, in ascending order.
 #[derive(Clone, Debug, Default)]
 struct Index {
-    all: BTreeMap<Life, Vec<usize>>,
-    lifecycle: BTreeMap<Life, Vec<usize>>,
+    all: BTreeMap<Incarnation, Vec<usize>>,
+    lifecycle: BTreeMap<Incarnation, Vec<usize>>,
     phases: Vec<(Phase, usize)>,
 }
 
 impl Facts {
     /// The facts of one incarnation, with their positions.
-    pub(super) fn of(&self, life: Life) -> impl Iterator<Item = (usize, &Fact)> {
+    pub(super) fn of(&self, life: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
         self.at(self.index().all.get(&life))
     }
 
     /// The views and membership state changes of one incarnation, with their positions.
-    pub(super) fn lifecycle_of(&self, life: Life) -> impl Iterator<Item = (usize, &Fact)> {
+    pub(super) fn lifecycle_of(&self, life: Incarnation) -> impl Iterator<Item = (usize, &Fact)> {
         self.at(self.index().lifecycle.get(&life))
     }
 
@@ -52,7 +52,7 @@ impl Facts {
         self.index.get_or_init(|| {
             let mut index = Index::default();
             for (i, fact) in self.list.iter().enumerate() {
-                if let What::Phase(phase) = fact.what {
+                if let EventKind::Phase(phase) = fact.what {
                     index.phases.push((phase, i));
                 }
                 let Some(life) = fact.life else { continue };
@@ -66,14 +66,14 @@ impl Facts {
     }
 }
 
-fn is_lifecycle(what: &What) -> bool {
+fn is_lifecycle(what: &EventKind) -> bool {
     matches!(
         what,
-        What::View(_)
-            | What::LeaveAsked
-            | What::Left { .. }
-            | What::Died { .. }
-            | What::Trace(Trace::Membership { .. })
+        EventKind::View(_)
+            | EventKind::LeaveAsked
+            | EventKind::Left { .. }
+            | EventKind::Died { .. }
+            | EventKind::Trace(Trace::Membership { .. })
     )
 }
 

@@ -5,13 +5,13 @@
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span};
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
 use rgroups_core::{Time, Trace, Uuid};
 
 /// A suspicion that was passed to the membership.
 struct Suspicion {
-    by: Life,
+    by: Incarnation,
     of: Uuid,
     at: Time,
     /// Its place in the history.
@@ -27,7 +27,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
             return tally::violates("A12", ever_died(h, s.of), unannounced_leave(h, s));
         }
         let Some(bounds) = &c.bounds else { return false };
-        let there = |l: &Life| h.departure_of(*l).is_none_or(|i| i > s.position);
+        let there = |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > s.position);
         let alive = h.life_of(s.of).filter(there);
         let hindered = alive.is_some_and(|suspect| !could_answer(s, suspect, &faults, bounds));
         tally::violates("A12", alive.is_none(), hindered.then_some(Limit::UnresponsiveMember))
@@ -43,7 +43,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 
 fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
     h.facts.iter().enumerate().filter_map(|(position, f)| match (&f.what, f.life) {
-        (What::Trace(Trace::Suspected { member, .. }), Some(by)) => {
+        (EventKind::Trace(Trace::Suspected { member, .. }), Some(by)) => {
             Some(Suspicion { by, of: *member, at: f.at, position })
         }
         _ => None,
@@ -52,29 +52,29 @@ fn suspicions(h: &History) -> impl Iterator<Item = Suspicion> {
 
 fn ever_died(h: &History, member: Uuid) -> bool {
     h.life_of(member)
-        .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.what, What::Died { .. })))
+        .is_some_and(|l| h.facts_of(l).any(|(_, f)| matches!(f.what, EventKind::Died { .. })))
 }
 
 /// The limit that applies if the suspect has left, and a fault kept the group from learning of it.
 fn unannounced_leave(h: &History, s: &Suspicion) -> Option<Limit> {
     let suspect = h.life_of(s.of)?;
-    let ended = |l: Life| h.end_of(l).filter(|i| *i < s.position);
-    let What::Left { confirmed } = h.facts[ended(suspect)?].what else { return None };
+    let ended = |l: Incarnation| h.end_of(l).filter(|i| *i < s.position);
+    let EventKind::Left { confirmed } = h.facts[ended(suspect)?].what else { return None };
     if !confirmed {
         return Some(Limit::UnconfirmedLeave);
     }
     let began = h.leave_of(suspect)?;
     let (_, view) = h.views_of(suspect).pop()?;
     // A member can have acted as coordinator only if all members ahead of it have departed.
-    let departed = |l: &Life| h.departure_of(*l).is_some_and(|i| i < s.position);
+    let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| i < s.position);
     let mut coordinators = view.members.iter().filter_map(|m| h.life_of(*m)).take_while(departed);
-    let crashed = |i: usize| i > began && matches!(h.facts[i].what, What::Died { .. });
+    let crashed = |i: usize| i > began && matches!(h.facts[i].what, EventKind::Died { .. });
     coordinators.any(|l| ended(l).is_some_and(crashed)).then_some(Limit::CrashDuringLeave)
 }
 
 /// Whether nothing was in the way of the suspect while it was asked. It is asked several
 /// times, and each of them would do: the first tenth of the time may be missing.
-fn could_answer(s: &Suspicion, suspect: Life, faults: &Faults, bounds: &Bounds) -> bool {
+fn could_answer(s: &Suspicion, suspect: Incarnation, faults: &Faults, bounds: &Bounds) -> bool {
     let asked = bounds.verification - bounds.verification / 10;
     let from = Time(s.at.0.saturating_sub(asked.as_nanos() as u64));
     let of_them = |f: &Span| f.of == Some(suspect) || f.of == Some(s.by);
@@ -106,28 +106,28 @@ mod tests {
     }
 
     fn suspect(h: &mut History, at: u64) {
-        let what = What::Trace(suspected());
+        let what = EventKind::Trace(suspected());
         push_at(h, Time(at), Some(A), what);
     }
 
     #[test]
     fn a_suspected_live_member_breaks_a12() {
         let mut h = together();
-        push(&mut h, A, What::Trace(suspected()));
+        push(&mut h, A, EventKind::Trace(suspected()));
         assert_eq!(found(&h, true), ["A12"]);
     }
 
     #[test]
     fn suspecting_a_leaver_breaks_a12_unless_a_fault_hid_the_leave() {
-        let after_leave = |confirmed, crashed: Option<Life>| {
+        let after_leave = |confirmed, crashed: Option<Incarnation>| {
             let mut h = together();
-            push(&mut h, B, What::LeaveAsked);
-            push(&mut h, B, What::Left { confirmed });
+            push(&mut h, B, EventKind::LeaveAsked);
+            push(&mut h, B, EventKind::Left { confirmed });
             if let Some(life) = crashed {
-                push(&mut h, life, What::Died { power_off: false });
+                push(&mut h, life, EventKind::Died { power_off: false });
             }
             let survivor = if crashed == Some(A) { C } else { A };
-            push(&mut h, survivor, What::Trace(suspected()));
+            push(&mut h, survivor, EventKind::Trace(suspected()));
             found(&h, true)
         };
         assert_eq!(after_leave(true, None), ["A12"]);
@@ -139,8 +139,8 @@ mod tests {
     #[test]
     fn a_member_that_could_answer_and_is_suspected_breaks_a12() {
         let mut h = together();
-        push_at(&mut h, Time(10 * SECOND), Some(B), What::Frozen(true));
-        push_at(&mut h, Time(20 * SECOND), Some(B), What::Frozen(false));
+        push_at(&mut h, Time(10 * SECOND), Some(B), EventKind::Frozen(true));
+        push_at(&mut h, Time(20 * SECOND), Some(B), EventKind::Frozen(false));
         suspect(&mut h, 22 * SECOND);
         assert_eq!(found(&h, false), ["A12"]);
     }
@@ -148,9 +148,9 @@ mod tests {
     #[test]
     fn whoever_is_dead_or_frozen_or_out_of_reach_may_be_suspected() {
         for fault in [
-            (Some(B), What::Died { power_off: true }),
-            (Some(B), What::Frozen(true)),
-            (None, What::Split([(Host(0), Host(1))].into())),
+            (Some(B), EventKind::Died { power_off: true }),
+            (Some(B), EventKind::Frozen(true)),
+            (None, EventKind::Split([(Host(0), Host(1))].into())),
         ] {
             let mut h = together();
             push_at(&mut h, Time(10 * SECOND), fault.0, fault.1);

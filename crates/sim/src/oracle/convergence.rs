@@ -2,8 +2,8 @@
 //! view of exactly those, and no protocol is in the middle of anything.
 
 use super::{Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
@@ -38,10 +38,10 @@ fn leaves_ended(h: &History) -> Vec<Violation> {
 
 /// Who runs, and was not asked to leave, at this position.
 #[must_use]
-pub fn alive_at(h: &History, position: usize) -> Vec<Life> {
+pub fn alive_at(h: &History, position: usize) -> Vec<Incarnation> {
     h.all_lives()
         .filter(|l| {
-            let started = h.facts_of(*l).find(|(_, f)| matches!(f.what, What::Started));
+            let started = h.facts_of(*l).find(|(_, f)| matches!(f.what, EventKind::Started));
             started.is_some_and(|(i, _)| i < position)
                 && h.departure_of(*l).is_none_or(|i| i > position)
         })
@@ -105,7 +105,7 @@ fn no_stuck_mode(h: &History, position: usize) -> Vec<Violation> {
     for life in alive_at(h, position) {
         let state =
             h.facts_of(life).filter(|(i, _)| *i < position).filter_map(|(_, f)| match f.what {
-                What::Trace(Trace::Membership { state }) => Some(state),
+                EventKind::Trace(Trace::Membership { state }) => Some(state),
                 _ => None,
             });
         if let Some(state) = state.last().filter(|s| TRANSIENT.contains(s)) {
@@ -119,7 +119,7 @@ fn no_stuck_mode(h: &History, position: usize) -> Vec<Violation> {
 /// B2: at rest nobody has anything left to do about the membership.
 fn no_requests(h: &History) -> Vec<Violation> {
     let pending = h.facts.iter().filter_map(|f| match f.what {
-        What::RequestsPending(n) if n > 0 => Some((f.life?, n)),
+        EventKind::RequestsPending(n) if n > 0 => Some((f.life?, n)),
         _ => None,
     });
     let told = |(life, n)| format!("{} is not done with {n} requests", h.name(life));
@@ -133,14 +133,14 @@ fn calls_ended(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
         match &f.what {
-            What::Sent(m) if i < rest => {
+            EventKind::Sent(m) if i < rest => {
                 tally::checked("E8", 1);
                 open.insert(*m);
             }
-            What::Resolved(m, _) if i < rest => {
+            EventKind::Resolved(m, _) if i < rest => {
                 open.remove(m);
             }
-            What::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
+            EventKind::TokensOutstanding(n) if tally::violates("F6", *n == 0, None) => {
                 let who = f.life.map_or("-", |l| h.name(l));
                 let text = format!("{n} sends of {who} were neither admitted nor refused");
                 found.push(Violation::new("F6", text));
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_ghost_in_the_view_breaks_a10() {
         let mut h = together();
-        push(&mut h, C, What::Died { power_off: true });
+        push(&mut h, C, EventKind::Died { power_off: true });
         phase(&mut h, Phase::Converged);
         assert_eq!(names(&check(&h)), ["B1", "A10"]);
     }
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_member_that_is_still_merging_breaks_b2() {
         let mut h = together();
-        push(&mut h, A, What::Trace(Trace::Membership { state: "merging" }));
+        push(&mut h, A, EventKind::Trace(Trace::Membership { state: "merging" }));
         phase(&mut h, Phase::Converged);
         assert_eq!(names(&check(&h)), ["B2"]);
     }
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_request_that_is_never_done_breaks_b2() {
         let mut h = together();
-        push(&mut h, A, What::RequestsPending(1));
+        push(&mut h, A, EventKind::RequestsPending(1));
         assert_eq!(names(&check(&h)), ["B2"]);
     }
 
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_leave_that_never_ends_breaks_a14() {
         let mut h = together();
-        push(&mut h, A, What::LeaveAsked);
+        push(&mut h, A, EventKind::LeaveAsked);
         phase(&mut h, Phase::Closed);
         assert_eq!(names(&check(&h)), ["A14"]);
     }
@@ -223,7 +223,7 @@ mod tests {
     fn an_unresolved_token_breaks_f6() {
         let mut h = together();
         phase(&mut h, Phase::AtRest);
-        push(&mut h, A, What::TokensOutstanding(1));
+        push(&mut h, A, EventKind::TokensOutstanding(1));
         assert_eq!(names(&check(&h)), ["F6"]);
     }
 }

@@ -5,17 +5,19 @@
 
 use super::objects::{Availability, Timeouts, not_linearizable};
 use super::{Limit, Violation, primary};
-use crate::connections::Life;
-use crate::history::{Asked, History, ObjectCall, What};
+use crate::connections::Incarnation;
+use crate::history::{Asked, EventKind, History, ObjectCall};
 use crate::linear::models::{Counter, CounterOp};
-use crate::linear::{self, Call};
-use rgroups_core::protocols::counter::{CounterAction, CounterFailure};
-use rgroups_core::{SendResult, Time};
+use crate::linear::{
+    Call, {self},
+};
+use rgroups_core::services::counter::{CounterAction, CounterFailure};
+use rgroups_core::{OpResult, Time};
 use std::collections::BTreeMap;
 
 /// A use of a counter.
 struct Use<'a> {
-    by: Life,
+    by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
     ended: Option<(Time, &'a Result<i64, CounterFailure>)>,
@@ -51,11 +53,11 @@ fn uses(h: &History) -> Vec<Use<'_>> {
     let mut places = BTreeMap::new();
     for f in &h.facts {
         match (&f.what, f.life) {
-            (What::Uses(call), Some(by)) if matches!(call.asked, Asked::Counter(_)) => {
+            (EventKind::Uses(call), Some(by)) if matches!(call.asked, Asked::Counter(_)) => {
                 places.insert(call.op, uses.len());
                 uses.push(Use { by, call, begun: f.at, ended: None });
             }
-            (What::Used(op, SendResult::Counted(how)), _) => {
+            (EventKind::Used(op, OpResult::Counted(how)), _) => {
                 if let Some(i) = places.get(op) {
                     uses[*i].ended = Some((f.at, how));
                 }
@@ -136,18 +138,18 @@ mod tests {
     use crate::history::Phase;
     use rgroups_core::{Duration, OpId, Trace, ViewId};
 
-    fn begin(h: &mut History, by: Life, n: u64, action: CounterAction) {
+    fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
         let call =
             ObjectCall { op: OpId(n), object: "c".into(), asked: Asked::Counter(action), within };
-        push(h, by, What::Uses(call));
+        push(h, by, EventKind::Uses(call));
     }
 
-    fn end(h: &mut History, by: Life, n: u64, how: Result<i64, CounterFailure>) {
-        push(h, by, What::Used(OpId(n), SendResult::Counted(how)));
+    fn end(h: &mut History, by: Incarnation, n: u64, how: Result<i64, CounterFailure>) {
+        push(h, by, EventKind::Used(OpId(n), OpResult::Counted(how)));
     }
 
-    fn add(h: &mut History, by: Life, n: u64, answer: i64) {
+    fn add(h: &mut History, by: Incarnation, n: u64, answer: i64) {
         begin(h, by, n, CounterAction::AddAndGet(1));
         end(h, by, n, Ok(answer));
     }
@@ -184,10 +186,10 @@ mod tests {
             let mut h = together();
             begin(&mut h, A, 1, CounterAction::Get);
             if frozen {
-                push(&mut h, A, What::Frozen(true));
+                push(&mut h, A, EventKind::Frozen(true));
             }
             let late = now(&h) + Duration::from_secs(2);
-            let end = What::Used(OpId(1), SendResult::Counted(Ok(0)));
+            let end = EventKind::Used(OpId(1), OpResult::Counted(Ok(0)));
             push_at(&mut h, late, Some(A), end);
             assert_eq!(names(&check(&h, 3)), if frozen { vec![] } else { vec!["J1"] });
         }
@@ -198,7 +200,7 @@ mod tests {
         for has_majority in [true, false] {
             let mut h = together();
             for life in [A, C].into_iter().filter(|_| !has_majority) {
-                push(&mut h, life, What::Died { power_off: false });
+                push(&mut h, life, EventKind::Died { power_off: false });
             }
             phase(&mut h, Phase::Converged);
             begin(&mut h, B, 1, CounterAction::Get);
@@ -212,8 +214,9 @@ mod tests {
     fn where_a_quorum_begins_anew_counters_do_too() {
         let mut h = trio();
         install(&mut h, A, 3, A, &[A]);
-        let formed =
-            |n, l| What::Trace(Trace::PrimaryFormed { view: ViewId { id: n, creator: id(l) } });
+        let formed = |n, l| {
+            EventKind::Trace(Trace::PrimaryFormed { view: ViewId { id: n, creator: id(l) } })
+        };
         push(&mut h, A, formed(3, A));
         add(&mut h, A, 1, 1);
         install(&mut h, B, 0, B, &[B, C]);

@@ -2,16 +2,16 @@
 
 use super::validity::Promises;
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, What};
-use rgroups_core::app::SyncOutcome;
-use rgroups_core::{OpId, SendResult, SyncLevel, View};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId, Phase};
+use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::{OpId, OpResult, SyncLevel, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A synchronous send or a flush that ended with an outcome.
 struct Call<'a> {
-    caller: Life,
+    caller: Incarnation,
     kind: Kind,
     began: usize,
     ended: usize,
@@ -31,14 +31,14 @@ enum Kind {
 struct Index<'a> {
     calls: Vec<Call<'a>>,
     /// Flushes without an end.
-    open: BTreeMap<OpId, (Life, usize)>,
+    open: BTreeMap<OpId, (Incarnation, usize)>,
     /// Where the call that sent each message returned.
     returned: BTreeMap<MessageId, usize>,
-    consumed: BTreeMap<(Life, MessageId), usize>,
+    consumed: BTreeMap<(Incarnation, MessageId), usize>,
     /// The reliable multicasts that each member passed to its application, in order.
-    delivered: BTreeMap<Life, Vec<(usize, MessageId)>>,
+    delivered: BTreeMap<Incarnation, Vec<(usize, MessageId)>>,
     /// Messages that an application failed to process.
-    failures: Vec<(Life, MessageId, usize)>,
+    failures: Vec<(Incarnation, MessageId, usize)>,
 }
 
 impl<'a> Index<'a> {
@@ -47,32 +47,32 @@ impl<'a> Index<'a> {
         let (mut sent, mut failing) = (BTreeMap::new(), BTreeMap::new());
         for (at, fact) in h.facts.iter().enumerate() {
             let Some(life) = fact.life else { continue };
-            let mut call = |kind, began, result: &'a SendResult| {
-                if let (Some(began), SendResult::Synced(outcome)) = (began, result) {
+            let mut call = |kind, began, result: &'a OpResult| {
+                if let (Some(began), OpResult::Synced(outcome)) = (began, result) {
                     let views = h.views_of(life).into_iter().take_while(|(i, _)| *i < began);
                     let view = views.last().map(|(_, view)| view);
                     index.calls.push(Call { caller: life, kind, began, ended: at, view, outcome });
                 }
             };
             match &fact.what {
-                What::Sent(m) => drop(sent.insert(*m, at)),
-                What::Resolved(m, result) => {
+                EventKind::Sent(m) => drop(sent.insert(*m, at)),
+                EventKind::Resolved(m, result) => {
                     if let Some((level, _)) = sent.get(m).and_then(|_| h.message(*m).sync) {
                         call(Kind::Send(*m, level), sent.get(m).copied(), result);
                     }
                     index.returned.insert(*m, at);
                 }
-                What::Flushes(op, _) => drop(index.open.insert(*op, (life, at))),
-                What::Flushed(op, result) => {
+                EventKind::Flushes(op, _) => drop(index.open.insert(*op, (life, at))),
+                EventKind::Flushed(op, result) => {
                     call(Kind::Flush(*op), index.open.remove(op).map(|(_, at)| at), result);
                 }
-                What::Delivered { message, multicast: true, .. }
+                EventKind::Delivered { message, multicast: true, .. }
                     if h.message(*message).reliable =>
                 {
                     index.delivered.entry(life).or_default().push((at, *message));
                 }
-                What::Failing(on) => drop(failing.insert(life, *on)),
-                What::Taken(m) => {
+                EventKind::Failing(on) => drop(failing.insert(life, *on)),
+                EventKind::Taken(m) => {
                     index.consumed.entry((life, *m)).or_insert(at);
                     if failing.get(&life) == Some(&true) && h.message(*m).reliable {
                         index.failures.push((life, *m, at));
@@ -85,7 +85,7 @@ impl<'a> Index<'a> {
     }
 
     /// Whether the answer of `member` to `call` stands for `m` too.
-    fn covers(&self, h: &History, call: &Call<'_>, m: MessageId, member: Life) -> bool {
+    fn covers(&self, h: &History, call: &Call<'_>, m: MessageId, member: Incarnation) -> bool {
         let sent = h.message(m);
         match call.kind {
             Kind::Send(_, SyncLevel::OnReceive) => false,
@@ -111,12 +111,12 @@ impl Call<'_> {
         Violation::new(invariant, format!("{what} of {}: {why}", h.name(self.caller)))
     }
 
-    fn acknowledged(&self, h: &History) -> impl Iterator<Item = Life> {
+    fn acknowledged(&self, h: &History) -> impl Iterator<Item = Incarnation> {
         self.outcome.acknowledged.iter().filter_map(|m| h.life_of(*m))
     }
 
     /// Whether an answer of `member` says that its application has consumed the messages.
-    fn awaits_consumption(&self, member: Life) -> bool {
+    fn awaits_consumption(&self, member: Incarnation) -> bool {
         member != self.caller
             && !matches!(self.kind, Kind::Send(_, level) if level != SyncLevel::OnDeliver)
     }
@@ -218,7 +218,7 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
         let reported = others.any(|c| is_flush(c) == is_flush(call) && c.began <= call.ended);
         // Views that separate the two reset what either remembers of the other.
         let (caller, failed) = (h.id(call.caller), h.id(*member));
-        let separated = |of: Life, other| {
+        let separated = |of: Incarnation, other| {
             let views = h.views_of(of);
             let first = views.partition_point(|(i, _)| i < at).saturating_sub(1);
             let mut during = views[first..].iter().take_while(|(i, _)| *i < call.ended);
@@ -231,8 +231,9 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
                 k.sender == call.caller && matches!(k.sync, Some((SyncLevel::OnDeliver, _)))
             })
         };
-        let crashed =
-            h.end_of(call.caller).is_some_and(|end| matches!(h.facts[end].what, What::Died { .. }));
+        let crashed = h
+            .end_of(call.caller)
+            .is_some_and(|end| matches!(h.facts[end].what, EventKind::Died { .. }));
         let lost = crashed && matches!(call.kind, Kind::Send(own, _) if held(own));
         let limit = (separated(call.caller, failed) || separated(*member, caller))
             .then_some(Limit::SeparatedMembers)
@@ -249,7 +250,7 @@ fn reports_failures(h: &History, index: &Index<'_>, call: &Call<'_>) -> Vec<Viol
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::app::SyncEnd;
+    use rgroups_core::stack::app::SyncEnd;
 
     const FLUSH: OpId = OpId(1 << 39);
 
@@ -259,8 +260,8 @@ mod tests {
         names
     }
 
-    fn acknowledged_by_b() -> SendResult {
-        SendResult::Synced(SyncOutcome {
+    fn acknowledged_by_b() -> OpResult {
+        OpResult::Synced(SyncOutcome {
             acknowledged: vec![id(B)],
             left: Vec::new(),
             failed: Vec::new(),
@@ -278,12 +279,12 @@ mod tests {
         deliver(&mut h, B, earlier);
         consume(&mut h, earlier);
         if flush {
-            push(&mut h, A, What::Flushes(FLUSH, None));
-            push(&mut h, A, What::Flushed(FLUSH, acknowledged_by_b()));
+            push(&mut h, A, EventKind::Flushes(FLUSH, None));
+            push(&mut h, A, EventKind::Flushed(FLUSH, acknowledged_by_b()));
         } else {
             let m = send(&mut h, A, None);
             h.messages[m.0 as usize].sync = Some((SyncLevel::OnDeliver, None));
-            push(&mut h, A, What::Resolved(m, acknowledged_by_b()));
+            push(&mut h, A, EventKind::Resolved(m, acknowledged_by_b()));
         }
         found(&h)
     }
@@ -291,7 +292,7 @@ mod tests {
     #[test]
     fn an_acknowledgement_without_an_earlier_message_breaks_h5() {
         for flush in [false, true] {
-            assert_eq!(after(flush, |h, m| push(h, B, What::Taken(m))), [""; 0]);
+            assert_eq!(after(flush, |h, m| push(h, B, EventKind::Taken(m))), [""; 0]);
             assert_eq!(after(flush, |_, _| {}), ["H5"]);
         }
     }
@@ -299,8 +300,8 @@ mod tests {
     #[test]
     fn an_acknowledgement_over_an_unreported_failure_breaks_h6() {
         let fail = |h: &mut History, m| {
-            push(h, B, What::Failing(true));
-            push(h, B, What::Taken(m));
+            push(h, B, EventKind::Failing(true));
+            push(h, B, EventKind::Taken(m));
         };
         assert_eq!((after(false, fail), after(true, fail)), (vec!["H6"], vec!["H6"]));
     }
@@ -308,7 +309,7 @@ mod tests {
     #[test]
     fn a_flush_that_never_ends_breaks_h7() {
         let mut h = together();
-        push(&mut h, A, What::Flushes(FLUSH, None));
+        push(&mut h, A, EventKind::Flushes(FLUSH, None));
         phase(&mut h, Phase::AtRest);
         assert_eq!(found(&h), ["H7"]);
     }

@@ -7,9 +7,9 @@
 use super::transfers::{Views, in_stack_order};
 use super::validity::Promises;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
-use rgroups_core::{SendResult, Uuid, View, ViewId};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::{OpResult, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ fn courses(h: &History) -> Vec<Course> {
 
 /// What one incarnation saw.
 pub(super) struct Course {
-    pub(super) life: Life,
+    pub(super) life: Incarnation,
     pub(super) id: Uuid,
     views: Vec<(usize, Arc<View>)>,
     pub(super) deliveries: Vec<Delivered>,
@@ -56,9 +56,9 @@ pub(super) struct Delivered {
 }
 
 impl Course {
-    fn of(h: &History, life: Life) -> Self {
+    fn of(h: &History, life: Incarnation) -> Self {
         let deliveries = h.facts_of(life).filter_map(|(at, f)| match f.what {
-            What::Delivered { message, from, multicast } => {
+            EventKind::Delivered { message, from, multicast } => {
                 Some(Delivered { at, message, from, multicast })
             }
             _ => None,
@@ -102,13 +102,13 @@ fn accepted(h: &History) -> BTreeMap<MessageId, usize> {
     let mut accepted = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         match &f.what {
-            What::Sent(m) => {
+            EventKind::Sent(m) => {
                 sent.insert(*m, i);
             }
-            What::Resolved(m, SendResult::Sent) => {
+            EventKind::Resolved(m, OpResult::Sent) => {
                 accepted.insert(*m, i);
             }
-            What::Resolved(m, SendResult::Synced(_)) => {
+            EventKind::Resolved(m, OpResult::Synced(_)) => {
                 accepted.extend(sent.get(m).map(|at| (*m, *at)));
             }
             _ => {}
@@ -120,7 +120,7 @@ fn accepted(h: &History) -> BTreeMap<MessageId, usize> {
 pub(super) fn violation(
     h: &History,
     invariant: &'static str,
-    at: Life,
+    at: Incarnation,
     m: MessageId,
     why: &str,
 ) -> Violation {
@@ -132,7 +132,7 @@ pub(super) fn violation(
 fn integrity(h: &History, course: &Course) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, f) in h.facts_of(course.life) {
-        if let What::Garbled { from, why } = &f.what {
+        if let EventKind::Garbled { from, why } = &f.what {
             let text = format!("{} got from {}: {why}", h.name(course.life), h.name_of(*from));
             found.push(Violation::new("C1", text));
         }
@@ -231,7 +231,7 @@ fn unreliable_once(h: &History, course: &Course, c: &Conditions) -> Vec<Violatio
 /// C9: nobody sends an unreliable message again.
 fn sent_again(h: &History) -> Vec<Violation> {
     let again = h.facts.iter().filter_map(|f| match f.what {
-        What::SentAgain(m) => Some((f.life?, m)),
+        EventKind::SentAgain(m) => Some((f.life?, m)),
         _ => None,
     });
     again.map(|(life, m)| violation(h, "C9", life, m, "unreliable, sent again")).collect()
@@ -244,10 +244,10 @@ fn one_at_a_time(h: &History, course: &Course) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, f) in h.facts_of(course.life) {
         match f.what {
-            What::Delivered { message, from, multicast } if h.message(message).ordered => {
+            EventKind::Delivered { message, from, multicast } if h.message(message).ordered => {
                 waiting.entry((from, multicast)).or_default().push_back(message);
             }
-            What::Taken(m) if h.message(m).ordered => {
+            EventKind::Taken(m) if h.message(m).ordered => {
                 let sent = h.message(m);
                 let line = waiting.get_mut(&(h.id(sent.sender), sent.to.is_none()));
                 if tally::violates("C10", line.and_then(VecDeque::pop_front) == Some(m), None) {
@@ -335,7 +335,7 @@ mod tests {
         let mut merged = view(5, A, &[A, B, C]);
         merged.subgroups = vec![view(3, A, &[A]), view(4, B, &[B, C])].into();
         for life in [A, B, C] {
-            push(&mut h, life, What::View(Arc::new(merged.clone())));
+            push(&mut h, life, EventKind::View(Arc::new(merged.clone())));
         }
         deliver(&mut h, B, held);
         let _ = lost;
@@ -367,7 +367,7 @@ mod tests {
     fn an_unreliable_message_that_is_sent_again_breaks_c9() {
         let mut h = together();
         let m = send(&mut h, A, Some(B));
-        push(&mut h, A, What::SentAgain(m));
+        push(&mut h, A, EventKind::SentAgain(m));
         assert_eq!(found(&h), ["C9"]);
     }
 
@@ -377,7 +377,7 @@ mod tests {
         let (m1, m2) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
         deliver(&mut h, B, m1);
         deliver(&mut h, B, m2);
-        push(&mut h, B, What::Taken(m2));
+        push(&mut h, B, EventKind::Taken(m2));
         assert_eq!(found(&h), ["C10"]);
     }
 }

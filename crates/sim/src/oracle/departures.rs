@@ -3,7 +3,7 @@
 use super::bounds::Bounds;
 use super::faults::{Faults, Kind, by};
 use super::{Conditions, Limit, Violation, tally};
-use crate::history::{History, What};
+use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn before(at: Time, by: Duration) -> Time {
 fn leaves_are_confirmed(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     let mut found = Vec::new();
     for f in &h.facts {
-        let (What::Left { confirmed }, Some(life)) = (&f.what, f.life) else { continue };
+        let (EventKind::Left { confirmed }, Some(life)) = (&f.what, f.life) else { continue };
         let disturbed = !faults.none_in(before(f.at, bounds.merge()), f.at);
         let limit = (disturbed || h.views_of(life).is_empty()).then_some(Limit::UnconfirmedLeave);
         if tally::violates("A14/confirmed", *confirmed, limit) {
@@ -52,18 +52,20 @@ fn suspicions_survive(
     for f in &h.facts {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::Died { power_off: true } => last_power_off = Some(f.at),
-            What::Died { power_off: false } => {
+            EventKind::Died { power_off: true } => last_power_off = Some(f.at),
+            EventKind::Died { power_off: false } => {
                 killed.insert(h.id(life));
                 last_departure = f.at;
             }
-            What::LeaveAsked | What::Left { .. } => last_departure = f.at,
-            What::Trace(Trace::Accused { member, why: Evidence::ConnectionClosed, .. })
-                if killed.remove(member) =>
-            {
+            EventKind::LeaveAsked | EventKind::Left { .. } => last_departure = f.at,
+            EventKind::Trace(Trace::Accused {
+                member, why: Evidence::ConnectionClosed, ..
+            }) if killed.remove(member) => {
                 witnessed.insert(*member);
             }
-            What::Trace(Trace::Suspected { member, why, .. }) if witnessed.contains(member) => {
+            EventKind::Trace(Trace::Suspected { member, why, .. })
+                if witnessed.contains(member) =>
+            {
                 // Every verification counts: the member that made an earlier one may have left.
                 let prompt = !matches!(why, Evidence::Silence(_));
                 let since = before(f.at, bounds.merge());
@@ -104,9 +106,9 @@ mod tests {
         for (crash, expected) in [(false, &["A14"][..]), (true, &[])] {
             let mut h = together();
             if crash {
-                push_at(&mut h, at(1), Some(A), What::Died { power_off: true });
+                push_at(&mut h, at(1), Some(A), EventKind::Died { power_off: true });
             }
-            push_at(&mut h, at(2), Some(C), What::Left { confirmed: false });
+            push_at(&mut h, at(2), Some(C), EventKind::Left { confirmed: false });
             assert_eq!(names(&check(&h, &conditions())), expected);
         }
     }
@@ -117,15 +119,15 @@ mod tests {
         for (why, expected) in [(silence, &["A13"][..]), (Evidence::Hearsay, &[])] {
             let mut h = together();
             let member = id(B);
-            push_at(&mut h, at(1), Some(B), What::Died { power_off: false });
+            push_at(&mut h, at(1), Some(B), EventKind::Died { power_off: false });
             let accused = Trace::Accused { member, by: id(A), why: Evidence::ConnectionClosed };
-            push_at(&mut h, at(1), Some(A), What::Trace(accused));
-            push_at(&mut h, at(1), Some(A), What::Died { power_off: false });
+            push_at(&mut h, at(1), Some(A), EventKind::Trace(accused));
+            push_at(&mut h, at(1), Some(A), EventKind::Died { power_off: false });
             push_at(
                 &mut h,
                 at(10),
                 Some(C),
-                What::Trace(Trace::Suspected { member, by: id(C), why }),
+                EventKind::Trace(Trace::Suspected { member, by: id(C), why }),
             );
             assert_eq!(names(&check(&h, &conditions())), expected);
         }

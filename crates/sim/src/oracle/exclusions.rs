@@ -1,9 +1,9 @@
 //! Tracks which receivers a sender's flow control does not wait for.
 
 use super::Limit;
-use crate::connections::Life;
-use crate::history::{History, What};
-use rgroups_core::event::WindowKind;
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
+use rgroups_core::stack::event::WindowKind;
 use rgroups_core::{Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,20 +11,20 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// A sender does not wait for a receiver outside its view. The limit applies from then until the
 /// receiver is back in that view and has consumed the backlog.
-pub(super) fn unread(h: &History) -> Vec<(usize, Life, Uuid, u64, Option<Limit>)> {
-    let mut outside: BTreeSet<(Life, Uuid)> = BTreeSet::new();
-    let mut backlog: BTreeSet<(Life, Uuid)> = BTreeSet::new();
+pub(super) fn unread(h: &History) -> Vec<(usize, Incarnation, Uuid, u64, Option<Limit>)> {
+    let mut outside: BTreeSet<(Incarnation, Uuid)> = BTreeSet::new();
+    let mut backlog: BTreeSet<(Incarnation, Uuid)> = BTreeSet::new();
     let mut samples = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::View(v) => {
+            EventKind::View(v) => {
                 outside.retain(|(_, sender)| *sender != h.id(life));
                 let absent = h.all_lives().filter(|l| !v.contains(h.id(*l)));
                 outside.extend(absent.map(|l| (l, h.id(life))));
                 backlog.extend(&outside);
             }
-            What::Unread(list) => {
+            EventKind::Unread(list) => {
                 let is_unread = |s: Uuid| list.iter().any(|(from, bytes)| *from == s && *bytes > 0);
                 backlog.retain(|p| p.0 != life || outside.contains(p) || is_unread(p.1));
                 samples.extend(list.iter().map(|(from, bytes)| {
@@ -42,13 +42,13 @@ pub(super) fn unread(h: &History) -> Vec<(usize, Life, Uuid, u64, Option<Limit>)
 /// that have excluded it. They count until it is back in the sender's view and has purged some.
 pub(super) fn unstable(h: &History) -> BTreeMap<usize, u64> {
     let mut views: BTreeMap<Uuid, &View> = BTreeMap::new();
-    let mut purged_at_exclusion: BTreeMap<(Life, Uuid), i64> = BTreeMap::new();
+    let mut purged_at_exclusion: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     let mut samples = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::View(view) => drop(views.insert(h.id(life), view)),
-            What::Windows(list) => {
+            EventKind::View(view) => drop(views.insert(h.id(life), view)),
+            EventKind::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
                     if views.get(&g.peer).is_some_and(|v| !v.contains(h.id(life))) {
                         purged_at_exclusion.insert((life, g.peer), g.low);

@@ -2,8 +2,8 @@
 //! and again so long after each fault that comes in between.
 
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Time};
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ pub(crate) struct Span {
     pub(crate) from: Time,
     pub(crate) to: Time,
     /// Whose; `None`: of the network.
-    pub(crate) of: Option<Life>,
+    pub(crate) of: Option<Incarnation>,
     pub(crate) kind: Kind,
 }
 
@@ -44,11 +44,11 @@ impl Faults {
         let mut faults = Self::default();
         for f in &h.facts {
             let (kind, begins) = match &f.what {
-                What::Died { .. } => (Kind::Death, true),
-                What::Frozen(on) => (Kind::Frozen, *on),
-                What::Slowed(by) => (Kind::Slow, !by.is_zero()),
-                What::Split(cut) => (Kind::Split, !cut.is_empty()),
-                What::Network(_) if f.life.is_some() => (Kind::Reset, true),
+                EventKind::Died { .. } => (Kind::Death, true),
+                EventKind::Frozen(on) => (Kind::Frozen, *on),
+                EventKind::Slowed(by) => (Kind::Slow, !by.is_zero()),
+                EventKind::Split(cut) => (Kind::Split, !cut.is_empty()),
+                EventKind::Network(_) if f.life.is_some() => (Kind::Reset, true),
                 _ => continue,
             };
             match kind {
@@ -72,11 +72,11 @@ impl Faults {
         faults
     }
 
-    fn moment(&mut self, at: Time, of: Option<Life>, kind: Kind) {
+    fn moment(&mut self, at: Time, of: Option<Incarnation>, kind: Kind) {
         self.spans.push(Span { from: at, to: at, of, kind });
     }
 
-    fn end(&mut self, of: Option<Life>, kind: Kind, at: Time) {
+    fn end(&mut self, of: Option<Incarnation>, kind: Kind, at: Time) {
         let open = |s: &&mut Span| s.of == of && s.kind == kind && s.to == Time(u64::MAX);
         if let Some(span) = self.spans.iter_mut().find(open) {
             span.to = at;
@@ -95,7 +95,12 @@ impl Faults {
 
     /// When something that takes `allowed` without faults is over that began at `from`: each fault
     /// that comes in between (but for those of `except`) makes it begin anew.
-    pub(crate) fn deadline(&self, from: Time, except: Option<Life>, allowed: Duration) -> Time {
+    pub(crate) fn deadline(
+        &self,
+        from: Time,
+        except: Option<Incarnation>,
+        allowed: Duration,
+    ) -> Time {
         let mut deadline = from + allowed;
         // Spans are in order, but an earlier one may end after a later one: until nothing changes.
         loop {
@@ -114,7 +119,13 @@ impl Faults {
 
     /// Until when the process must be done with what it began at `began` for so long. Its clock may be
     /// wrong and its turns late, and while it is frozen it cannot notice that its time is over.
-    pub(crate) fn limit(&self, h: &History, of: Life, began: Time, within: Duration) -> Time {
+    pub(crate) fn limit(
+        &self,
+        h: &History,
+        of: Incarnation,
+        began: Time,
+        within: Duration,
+    ) -> Time {
         let turn = imprecision(within) + slowest(h, of) * 2;
         let mut limit = began + within + turn;
         for s in self.spans.iter().filter(|s| s.kind == Kind::Frozen && s.of == Some(of)) {
@@ -135,7 +146,7 @@ impl Faults {
         &self,
         h: &History,
         invariant: &'static str,
-        of: Life,
+        of: Incarnation,
         during: Range<Time>,
         within: Duration,
     ) -> bool {
@@ -151,11 +162,11 @@ pub(crate) fn imprecision(of: Duration) -> Duration {
 }
 
 /// How long turns took at most on the host of `life`: a process that starts on a slow one is slow.
-pub(crate) fn slowest(h: &History, life: Life) -> Duration {
-    let host = |l: Life| h.lives[l.0].host;
+pub(crate) fn slowest(h: &History, life: Incarnation) -> Duration {
+    let host = |l: Incarnation| h.lives[l.0].host;
     let slowed = h.facts.iter().filter_map(|f| match f.what {
         // Without a life: a host on which nothing ran at that moment.
-        What::Slowed(by) if f.life.is_none_or(|l| host(l) == host(life)) => Some(by),
+        EventKind::Slowed(by) if f.life.is_none_or(|l| host(l) == host(life)) => Some(by),
         _ => None,
     });
     slowed.max().unwrap_or_default()
@@ -172,7 +183,7 @@ pub(crate) fn is_within(h: &History, at: Time) -> bool {
 }
 
 /// A violation by one member.
-pub(crate) fn by(h: &History, invariant: &'static str, who: Life, text: &str) -> Violation {
+pub(crate) fn by(h: &History, invariant: &'static str, who: Incarnation, text: &str) -> Violation {
     Violation::new(invariant, format!("{} {text}", h.name(who)))
 }
 
@@ -191,8 +202,8 @@ mod tests {
     #[test]
     fn a_time_is_without_faults_only_if_none_reaches_into_it() {
         let mut h = trio();
-        push_at(&mut h, at(10), Some(A), What::Frozen(true));
-        push_at(&mut h, at(12), Some(A), What::Frozen(false));
+        push_at(&mut h, at(10), Some(A), EventKind::Frozen(true));
+        push_at(&mut h, at(12), Some(A), EventKind::Frozen(false));
         let faults = Faults::of(&h);
         assert!(faults.none_in(at(0), at(9)) && faults.none_in(at(13), at(20)));
         assert!(!faults.none_in(at(11), at(11)) && !faults.none_in(at(5), at(15)));
@@ -201,10 +212,10 @@ mod tests {
     #[test]
     fn a_deadline_moves_with_every_fault_before_it_and_not_with_later_ones() {
         let mut h = trio();
-        push_at(&mut h, at(10), Some(A), What::Died { power_off: false });
-        push_at(&mut h, at(11), None, What::Split([(Host(0), Host(1))].into()));
-        push_at(&mut h, at(15), None, What::Split([].into()));
-        push_at(&mut h, at(60), Some(B), What::Died { power_off: false });
+        push_at(&mut h, at(10), Some(A), EventKind::Died { power_off: false });
+        push_at(&mut h, at(11), None, EventKind::Split([(Host(0), Host(1))].into()));
+        push_at(&mut h, at(15), None, EventKind::Split([].into()));
+        push_at(&mut h, at(60), Some(B), EventKind::Died { power_off: false });
         let faults = Faults::of(&h);
         assert_eq!(faults.deadline(at(10), Some(A), SECOND * 4), at(19));
         assert_eq!(faults.deadline(at(20), None, SECOND * 4), at(24));

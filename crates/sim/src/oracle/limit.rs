@@ -40,7 +40,7 @@ limits! {
     CrashDuringLeave = "coordinator-crash-during-a-leave",
     /// The network dropped the announcement of a crash.
     LostSuspicion = "lost-suspicion",
-    /// A survivor raised `TailUnknown`.
+    /// A survivor raised `FlushIncomplete`.
     UnknownTail = "unknown-tail",
     /// NAKACK4 receivers keep no copies, so survivors cannot repair a tail.
     NoTailRepair = "no-tail-repair-with-nakack4",

@@ -9,10 +9,10 @@ use super::faults::{Faults, Kind, Span, slowest};
 use super::objects::{Availability, Timeouts};
 use super::primary::Chains;
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{Asked, History, ObjectCall, What};
-use rgroups_core::protocols::lock::LockFailure;
-use rgroups_core::{Duration, Primacy, SendResult, Time, Trace};
+use crate::connections::Incarnation;
+use crate::history::{Asked, EventKind, History, ObjectCall};
+use rgroups_core::services::lock::LockFailure;
+use rgroups_core::{Duration, OpResult, PrimaryStatus, Time, Trace};
 use std::collections::BTreeMap;
 
 /// More than a clock is wrong by within one lease.
@@ -21,7 +21,7 @@ const FOREVER: Time = Time(u64::MAX);
 
 /// A call for a lock.
 struct Wait<'a> {
-    by: Life,
+    by: Incarnation,
     call: &'a ObjectCall,
     begun: Time,
     ended: Option<(Time, &'a Result<u64, LockFailure>)>,
@@ -78,7 +78,7 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
 fn waits(h: &History) -> Vec<Wait<'_>> {
     let mut waits: Vec<Wait<'_>> = Vec::new();
     let mut places = BTreeMap::new();
-    let mut trusted: BTreeMap<Life, Time> = BTreeMap::new();
+    let mut trusted: BTreeMap<Incarnation, Time> = BTreeMap::new();
     for f in &h.facts {
         let Some(by) = f.life else { continue };
         let open = |w: &&mut Wait<'_>| w.by == by && w.had_until == FOREVER;
@@ -88,7 +88,7 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
             open.for_each(|w| w.trusted_until = w.trusted_until.min(*until));
         }
         match &f.what {
-            What::Uses(call) if matches!(call.asked, Asked::Lock { .. }) => {
+            EventKind::Uses(call) if matches!(call.asked, Asked::Lock { .. }) => {
                 places.insert(call.op, waits.len());
                 let (had_until, trusted_until) = (Time::ZERO, FOREVER);
                 waits.push(Wait {
@@ -101,21 +101,23 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
                     paused: false,
                 });
             }
-            What::Used(op, SendResult::Locked(how)) => {
+            EventKind::Used(op, OpResult::Locked(how)) => {
                 if let Some(i) = places.get(op) {
                     waits[*i].ended = Some((f.at, how));
                     waits[*i].had_until = if how.is_ok() { FOREVER } else { Time::ZERO };
                 }
             }
-            What::GivesBack(op) | What::LockLost(op, _) => {
+            EventKind::GivesBack(op) | EventKind::LockLost(op, _) => {
                 if let Some(i) = places.get(op) {
                     waits[*i].had_until = waits[*i].had_until.min(f.at);
                 }
             }
-            What::Died { .. } | What::Left { .. } => {
+            EventKind::Died { .. } | EventKind::Left { .. } => {
                 waits.iter_mut().filter(open).for_each(|w| w.had_until = f.at);
             }
-            What::Trace(Trace::Primary { primacy: Primacy::Yes, lasts, .. }) => {
+            EventKind::Trace(Trace::Primary {
+                primary_status: PrimaryStatus::Yes, lasts, ..
+            }) => {
                 let until = trusted.entry(by).or_default();
                 *until = (*until).max(f.at + *lasts);
                 // Renewed in the last moment, by its own clock.
@@ -126,7 +128,7 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
                     .filter(in_time)
                     .for_each(|w| w.trusted_until = FOREVER);
             }
-            What::Trace(Trace::Primary { primacy: Primacy::No, .. }) => {
+            EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }) => {
                 trusted.insert(by, f.at);
             }
             _ => {}
@@ -221,25 +223,29 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::protocols::lock::LockLoss;
+    use rgroups_core::services::lock::LockLoss;
     use rgroups_core::{Duration, OpId, ViewId};
 
-    fn begin(h: &mut History, by: Life, n: u64) {
+    fn begin(h: &mut History, by: Incarnation, n: u64) {
         let asked = Asked::Lock { hold: Duration::from_secs(1) };
         let within = Duration::from_secs(1);
-        push(h, by, What::Uses(ObjectCall { op: OpId(n), object: "l".into(), asked, within }));
+        push(h, by, EventKind::Uses(ObjectCall { op: OpId(n), object: "l".into(), asked, within }));
     }
 
-    fn end(h: &mut History, by: Life, n: u64, how: Result<u64, LockFailure>) {
-        push(h, by, What::Used(OpId(n), SendResult::Locked(how)));
+    fn end(h: &mut History, by: Incarnation, n: u64, how: Result<u64, LockFailure>) {
+        push(h, by, EventKind::Used(OpId(n), OpResult::Locked(how)));
     }
 
-    fn trusts(h: &mut History, by: Life, lasts: u64) {
+    fn trusts(h: &mut History, by: Incarnation, lasts: u64) {
         let (view, lasts) = (ViewId { id: 3, creator: id(A) }, Duration::from_millis(lasts));
-        push(h, by, What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }));
+        push(
+            h,
+            by,
+            EventKind::Trace(Trace::Primary { view, primary_status: PrimaryStatus::Yes, lasts }),
+        );
     }
 
-    fn had(h: &mut History, by: Life, n: u64, token: u64) {
+    fn had(h: &mut History, by: Incarnation, n: u64, token: u64) {
         begin(h, by, n);
         end(h, by, n, Ok(token));
     }
@@ -255,12 +261,12 @@ mod tests {
     #[test]
     fn who_gave_it_back_or_lost_it_or_died_or_can_trust_nothing_does_not_have_it() {
         let ends: [fn(&mut History); 4] = [
-            |h| push(h, A, What::GivesBack(OpId(1))),
-            |h| push(h, A, What::LockLost(OpId(1), LockLoss::NotPrimary)),
-            |h| push(h, A, What::Died { power_off: false }),
+            |h| push(h, A, EventKind::GivesBack(OpId(1))),
+            |h| push(h, A, EventKind::LockLost(OpId(1), LockLoss::NotPrimary)),
+            |h| push(h, A, EventKind::Died { power_off: false }),
             |h| {
-                push(h, A, What::Frozen(true));
-                (0..9).for_each(|_| push(h, B, What::Livelock));
+                push(h, A, EventKind::Frozen(true));
+                (0..9).for_each(|_| push(h, B, EventKind::Livelock));
             },
         ];
         for end in ends {
@@ -278,7 +284,7 @@ mod tests {
         let mut h = together();
         trusts(&mut h, A, 8);
         had(&mut h, A, 1, 1);
-        (0..9).for_each(|_| push(&mut h, B, What::Livelock));
+        (0..9).for_each(|_| push(&mut h, B, EventKind::Livelock));
         had(&mut h, B, 2, 2);
         assert_eq!(names(&check(&h, 3)), ["K1"]);
     }
@@ -287,7 +293,7 @@ mod tests {
     fn a_token_that_does_not_grow_breaks_k2() {
         let mut h = together();
         had(&mut h, A, 1, 7);
-        push(&mut h, A, What::GivesBack(OpId(1)));
+        push(&mut h, A, EventKind::GivesBack(OpId(1)));
         had(&mut h, B, 2, 7);
         assert_eq!(names(&check(&h, 3)), ["K2"]);
     }
@@ -297,7 +303,7 @@ mod tests {
         for has_majority in [true, false] {
             let mut h = together();
             for life in [A, C].into_iter().filter(|_| !has_majority) {
-                push(&mut h, life, What::Died { power_off: false });
+                push(&mut h, life, EventKind::Died { power_off: false });
             }
             phase(&mut h, Phase::Converged);
             begin(&mut h, B, 1);
@@ -312,7 +318,7 @@ mod tests {
         let mut h = together();
         begin(&mut h, A, 1);
         let late = now(&h) + Duration::from_secs(2);
-        let end = What::Used(OpId(1), SendResult::Locked(Err(LockFailure::TimedOut)));
+        let end = EventKind::Used(OpId(1), OpResult::Locked(Err(LockFailure::TimedOut)));
         push_at(&mut h, late, Some(A), end);
         assert_eq!(names(&check(&h, 3)), ["K4"]);
     }

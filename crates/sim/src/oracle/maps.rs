@@ -6,11 +6,13 @@
 
 use super::objects::{Availability, not_linearizable};
 use super::{Limit, Violation, primary};
-use crate::connections::Life;
-use crate::history::{History, MapEnd, MapFact, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MapEnd, MapFact};
 use crate::linear::models::{Map, MapAnswer, MapOp};
-use crate::linear::{self, Call};
-use rgroups_core::map::{Change, Replica};
+use crate::linear::{
+    Call, {self},
+};
+use rgroups_core::services::map::{Change, Replica};
 use rgroups_core::wire::Value;
 use rgroups_core::{Time, ViewId};
 use std::collections::BTreeMap;
@@ -74,9 +76,9 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
     wrong.into_iter().map(|text| Violation::new("K6", text)).collect()
 }
 
-fn facts(h: &History) -> impl Iterator<Item = (Time, Life, &MapFact)> {
+fn facts(h: &History) -> impl Iterator<Item = (Time, Incarnation, &MapFact)> {
     h.facts.iter().filter_map(|f| match &f.what {
-        What::Map(fact) => Some((f.at, f.life?, fact)),
+        EventKind::Map(fact) => Some((f.at, f.life?, fact)),
         _ => None,
     })
 }
@@ -84,7 +86,7 @@ fn facts(h: &History) -> impl Iterator<Item = (Time, Life, &MapFact)> {
 /// When a view went on of which no member had been in step in the view of the last answer, or since.
 #[must_use]
 pub fn copy_is_gone(h: &History) -> Option<Time> {
-    let mut in_step: BTreeMap<Life, ViewId> = BTreeMap::new();
+    let mut in_step: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     let mut answered_in = None;
     for (at, life, fact) in facts(h) {
         match fact {
@@ -135,15 +137,15 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::{Duration, Primacy, Trace};
+    use rgroups_core::{Duration, PrimaryStatus, Trace};
 
     fn put(n: i32) -> Change {
         Change::Put { key: Value::Int(0), value: Value::Int(n) }
     }
 
-    fn change(h: &mut History, by: Life, n: i32, end: MapEnd) {
-        push(h, by, What::Map(MapFact::Changes(n as usize, put(n))));
-        push(h, by, What::Map(MapFact::Changed(n as usize, end)));
+    fn change(h: &mut History, by: Incarnation, n: i32, end: MapEnd) {
+        push(h, by, EventKind::Map(MapFact::Changes(n as usize, put(n))));
+        push(h, by, EventKind::Map(MapFact::Changed(n as usize, end)));
     }
 
     #[test]
@@ -177,11 +179,15 @@ mod tests {
                 push(
                     &mut h,
                     life,
-                    What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }),
+                    EventKind::Trace(Trace::Primary {
+                        view,
+                        primary_status: PrimaryStatus::Yes,
+                        lasts,
+                    }),
                 );
                 let mut copy = Replica::default();
                 copy.carry_out(put(value));
-                push(&mut h, life, What::Map(MapFact::Copy(copy)));
+                push(&mut h, life, EventKind::Map(MapFact::Copy(copy)));
             }
             assert_eq!(check(&h, 3).is_empty(), fits, "{values:?}");
         }

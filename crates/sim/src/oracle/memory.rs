@@ -8,9 +8,9 @@
 
 use super::faults::by;
 use super::{Conditions, Limit, Violation, exclusions, tally};
-use crate::connections::Life;
-use crate::history::{History, Phase, What};
-use rgroups_core::event::{WindowGauge, WindowKind};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, Phase};
+use rgroups_core::stack::event::{WindowGauge, WindowKind};
 use std::collections::BTreeMap;
 
 /// Checks F1 and F2 in every sample, F3 and F4 at the end of the quiet phase, and F5 there and at
@@ -19,16 +19,16 @@ use std::collections::BTreeMap;
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     let end = h.phase(Phase::End);
-    let mut last: BTreeMap<Life, &[WindowGauge]> = BTreeMap::new();
-    let mut assembling: BTreeMap<Life, u64> = BTreeMap::new();
-    let mut buffered: BTreeMap<Life, u64> = BTreeMap::new();
+    let mut last: BTreeMap<Incarnation, &[WindowGauge]> = BTreeMap::new();
+    let mut assembling: BTreeMap<Incarnation, u64> = BTreeMap::new();
+    let mut buffered: BTreeMap<Incarnation, u64> = BTreeMap::new();
     let excluded = exclusions::unstable(h);
     // The part of each member's latest sample that it keeps for senders that have excluded it.
-    let mut exempt: BTreeMap<Life, u64> = BTreeMap::new();
+    let mut exempt: BTreeMap<Incarnation, u64> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::Windows(list) => {
+            EventKind::Windows(list) => {
                 exempt.insert(life, excluded.get(&i).copied().unwrap_or(0));
                 found.extend(below_ceiling(h, c, life, list, exempt[&life]));
                 if end.is_some_and(|e| i < e) {
@@ -36,14 +36,14 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
                 }
                 buffered.insert(life, list.iter().map(|g| g.bytes).sum());
             }
-            What::Assembling(bytes) => {
+            EventKind::Assembling(bytes) => {
                 *buffered.entry(life).or_default() += bytes;
                 if end.is_some_and(|e| i < e) {
                     assembling.insert(life, *bytes);
                 }
             }
             // The last part of a sample.
-            What::Unread(list) => {
+            EventKind::Unread(list) => {
                 let unread: u64 = list.iter().map(|(_, bytes)| bytes).sum();
                 let sum = buffered.remove(&life).unwrap_or_default() + unread;
                 found.extend(all_buffers(h, c, life, sum, exempt.remove(&life).unwrap_or(0)));
@@ -75,7 +75,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 fn below_ceiling(
     h: &History,
     c: &Conditions,
-    life: Life,
+    life: Incarnation,
     list: &[WindowGauge],
     exempt: u64,
 ) -> Option<Violation> {
@@ -104,7 +104,7 @@ fn multicast_ceiling(c: &Conditions) -> u64 {
 fn all_buffers(
     h: &History,
     c: &Conditions,
-    life: Life,
+    life: Incarnation,
     sum: u64,
     exempt: u64,
 ) -> Option<Violation> {
@@ -127,12 +127,12 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
     const PER_PEER: usize = 4;
     let (quiet, end) = (h.phase(Phase::Quiet), h.phase(Phase::End));
     let mut found = Vec::new();
-    let mut at_rest: BTreeMap<Life, usize> = BTreeMap::new();
-    let mut last: BTreeMap<Life, (usize, bool)> = BTreeMap::new();
+    let mut at_rest: BTreeMap<Incarnation, usize> = BTreeMap::new();
+    let mut last: BTreeMap<Incarnation, (usize, bool)> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match f.what {
-            What::Handles { connections, timer } => {
+            EventKind::Handles { connections, timer } => {
                 let previous = last.insert(life, (connections, timer));
                 // A leak shows in consecutive samples; the attempts of a discovery round in only one.
                 if quiet.zip(end).is_some_and(|(quiet, end)| (quiet..end).contains(&i)) {
@@ -141,7 +141,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
                     at_rest.insert(life, connections);
                 }
             }
-            What::Left { .. } => {
+            EventKind::Left { .. } => {
                 tally::checked("F5", 1);
                 if let Some((connections, timer)) = last.get(&life).filter(|l| **l != (0, false)) {
                     let text = format!("{connections} connections open, timer: {timer}");
@@ -163,7 +163,7 @@ fn handles(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// F3.
-fn empty(h: &History, life: Life, list: &[WindowGauge]) -> Option<Violation> {
+fn empty(h: &History, life: Incarnation, list: &[WindowGauge]) -> Option<Violation> {
     let full = list.iter().find(|g| g.messages > 0)?;
     let text = format!(
         "{} still holds {} messages ({:?} window of {})",
@@ -176,7 +176,12 @@ fn empty(h: &History, life: Life, list: &[WindowGauge]) -> Option<Violation> {
 }
 
 /// F4, for multicast windows: unicast windows of former members may linger until they expire.
-fn only_members(h: &History, life: Life, list: &[WindowGauge], end: usize) -> Option<Violation> {
+fn only_members(
+    h: &History,
+    life: Incarnation,
+    list: &[WindowGauge],
+    end: usize,
+) -> Option<Violation> {
     let (_, view) = h.views_of(life).into_iter().rev().find(|(i, _)| *i < end)?;
     let stranger =
         list.iter().find(|g| g.kind == WindowKind::Multicast && !view.contains(g.peer))?;
@@ -193,7 +198,7 @@ mod tests {
     use super::super::made::*;
     use super::*;
 
-    fn gauge(peer: Life, bytes: u64, messages: u64) -> WindowGauge {
+    fn gauge(peer: Incarnation, bytes: u64, messages: u64) -> WindowGauge {
         WindowGauge {
             peer: id(peer),
             kind: WindowKind::Multicast,
@@ -213,16 +218,16 @@ mod tests {
     #[test]
     fn a_buffer_at_its_ceiling_passes_and_one_above_breaks_f1() {
         let mut h = together();
-        push(&mut h, A, What::Windows(vec![gauge(B, 25_000, 9)]));
+        push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_000, 9)]));
         assert!(found(&h).is_empty());
-        push(&mut h, A, What::Windows(vec![gauge(B, 25_001, 9)]));
+        push(&mut h, A, EventKind::Windows(vec![gauge(B, 25_001, 9)]));
         assert_eq!(found(&h), ["F1"]);
     }
 
     #[test]
     fn a_buffer_that_is_not_empty_at_the_end_breaks_f3() {
         let mut h = together();
-        push(&mut h, A, What::Windows(vec![gauge(B, 10, 1)]));
+        push(&mut h, A, EventKind::Windows(vec![gauge(B, 10, 1)]));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F3"]);
     }
@@ -230,7 +235,7 @@ mod tests {
     #[test]
     fn fragments_that_are_kept_at_the_end_break_f3() {
         let mut h = together();
-        push(&mut h, A, What::Assembling(100));
+        push(&mut h, A, EventKind::Assembling(100));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F3"]);
     }
@@ -239,7 +244,7 @@ mod tests {
     fn a_window_of_a_stranger_at_the_end_breaks_f4() {
         let mut h = together();
         install(&mut h, A, 4, A, &[A, C]);
-        push(&mut h, A, What::Windows(vec![gauge(B, 0, 0)]));
+        push(&mut h, A, EventKind::Windows(vec![gauge(B, 0, 0)]));
         phase(&mut h, Phase::End);
         assert_eq!(found(&h), ["F4"]);
     }
@@ -250,9 +255,9 @@ mod tests {
         let ceiling = 25_000 + 3 * 2 * 3 * 1_500;
         for (unread, expected) in [(ceiling - 20_100, [].as_slice()), (ceiling - 20_099, &["F2"])] {
             let mut h = together();
-            push(&mut h, A, What::Windows(vec![gauge(B, 20_000, 9)]));
-            push(&mut h, A, What::Assembling(100));
-            push(&mut h, A, What::Unread(vec![(id(B), unread)]));
+            push(&mut h, A, EventKind::Windows(vec![gauge(B, 20_000, 9)]));
+            push(&mut h, A, EventKind::Assembling(100));
+            push(&mut h, A, EventKind::Unread(vec![(id(B), unread)]));
             assert_eq!(found(&h), expected);
         }
     }
@@ -263,9 +268,9 @@ mod tests {
             [(0, false, [].as_slice()), (1, false, &["F5"]), (0, true, &["F5"])]
         {
             let mut h = together();
-            push(&mut h, A, What::Handles { connections: 3, timer: true });
-            push(&mut h, A, What::Handles { connections, timer });
-            push(&mut h, A, What::Left { confirmed: true });
+            push(&mut h, A, EventKind::Handles { connections: 3, timer: true });
+            push(&mut h, A, EventKind::Handles { connections, timer });
+            push(&mut h, A, EventKind::Left { confirmed: true });
             assert_eq!(found(&h), expected);
         }
     }
@@ -274,7 +279,7 @@ mod tests {
     fn connections_that_gather_over_time_break_f5() {
         for (connections, expected) in [(8, [].as_slice()), (9, &["F5"])] {
             let mut h = together();
-            push(&mut h, A, What::Handles { connections, timer: true });
+            push(&mut h, A, EventKind::Handles { connections, timer: true });
             phase(&mut h, Phase::End);
             assert_eq!(found(&h), expected);
         }

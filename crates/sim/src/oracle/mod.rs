@@ -46,7 +46,7 @@ pub mod wire;
 
 pub use limit::Limit;
 
-use crate::history::{History, Phase, What};
+use crate::history::{EventKind, History, Phase};
 use bounds::Bounds;
 use std::fmt;
 use transfers::{Views, in_stack_order};
@@ -161,9 +161,9 @@ pub fn check_all(h: &History, c: &Conditions) -> Vec<Violation> {
 /// Facts that are broken promises in themselves.
 fn broken_rules(h: &History) -> Vec<Violation> {
     tally::checked("F7", 1);
-    let of = |what: &What| match what {
-        What::Livelock => Some(("F7", "too many steps without time passing".to_owned())),
-        What::Panicked(why) => Some(("PANIC", why.clone())),
+    let of = |what: &EventKind| match what {
+        EventKind::Livelock => Some(("F7", "too many steps without time passing".to_owned())),
+        EventKind::Panicked(why) => Some(("PANIC", why.clone())),
         _ => None,
     };
     let found = h.facts.iter().filter_map(|f| {
@@ -199,15 +199,16 @@ pub(crate) mod made {
     //! Hand-made histories.
 
     use super::{Bounds, Conditions};
-    use crate::connections::Life;
-    use crate::history::{Fact, History, MessageId, Phase, SentMessage, What};
+    use crate::connections::Incarnation;
+    use crate::history::{EventKind, Fact, History, MessageId, Phase, SentMessage};
     use crate::network::Host;
-    use rgroups_core::{Duration, SendResult, Time, Uuid, View, tag};
+    use rgroups_core::types::capabilities;
+    use rgroups_core::{Duration, OpResult, Time, Uuid, View};
     use std::sync::Arc;
 
-    pub(crate) const A: Life = Life(0);
-    pub(crate) const B: Life = Life(1);
-    pub(crate) const C: Life = Life(2);
+    pub(crate) const A: Incarnation = Incarnation(0);
+    pub(crate) const B: Incarnation = Incarnation(1);
+    pub(crate) const C: Incarnation = Incarnation(2);
 
     pub(crate) fn conditions() -> Conditions {
         Conditions {
@@ -243,15 +244,15 @@ pub(crate) mod made {
     pub(crate) fn trio() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
-            add(&mut h, Life(i), name);
+            add(&mut h, Incarnation(i), name);
         }
         h
     }
 
     /// A node starts.
-    pub(crate) fn add(h: &mut History, life: Life, name: &str) {
+    pub(crate) fn add(h: &mut History, life: Incarnation, name: &str) {
         h.add_life(Host(life.0), name.into(), id(life));
-        push(h, life, What::Started);
+        push(h, life, EventKind::Started);
     }
 
     /// Three nodes in one view.
@@ -264,8 +265,8 @@ pub(crate) mod made {
     }
 
     /// Identities of members that take part in tail repair.
-    pub(crate) fn id(life: Life) -> Uuid {
-        tag::tagged((life.0 as u64 + 1) << 32, 7, tag::TAIL_REPAIR)
+    pub(crate) fn id(life: Incarnation) -> Uuid {
+        capabilities::tagged((life.0 as u64 + 1) << 32, 7, capabilities::TAIL_REPAIR)
     }
 
     /// The next fact is a millisecond after the last one.
@@ -273,29 +274,35 @@ pub(crate) mod made {
         h.facts.last().map_or(Time::ZERO, |f| f.at + Duration::from_millis(1))
     }
 
-    pub(crate) fn push(h: &mut History, life: Life, what: What) {
+    pub(crate) fn push(h: &mut History, life: Incarnation, what: EventKind) {
         push_at(h, now(h), Some(life), what);
     }
 
-    pub(crate) fn push_at(h: &mut History, at: Time, life: Option<Life>, what: What) {
+    pub(crate) fn push_at(h: &mut History, at: Time, life: Option<Incarnation>, what: EventKind) {
         h.facts.push(Fact { at, life, what });
     }
 
     pub(crate) fn phase(h: &mut History, p: Phase) {
-        push_at(h, now(h), None, What::Phase(p));
+        push_at(h, now(h), None, EventKind::Phase(p));
     }
 
-    pub(crate) fn view(n: u64, creator: Life, members: &[Life]) -> View {
+    pub(crate) fn view(n: u64, creator: Incarnation, members: &[Incarnation]) -> View {
         let members: Vec<Uuid> = members.iter().map(|l| id(*l)).collect();
         View::new(n, id(creator), members)
     }
 
-    pub(crate) fn install(h: &mut History, at: Life, n: u64, creator: Life, members: &[Life]) {
-        push(h, at, What::View(Arc::new(view(n, creator, members))));
+    pub(crate) fn install(
+        h: &mut History,
+        at: Incarnation,
+        n: u64,
+        creator: Incarnation,
+        members: &[Incarnation],
+    ) {
+        push(h, at, EventKind::View(Arc::new(view(n, creator, members))));
     }
 
     /// `from` sends to `to` (or all), and it is admitted.
-    pub(crate) fn send(h: &mut History, from: Life, to: Option<Life>) -> MessageId {
+    pub(crate) fn send(h: &mut History, from: Incarnation, to: Option<Incarnation>) -> MessageId {
         let m = MessageId(h.messages.len() as u32);
         h.messages.push(SentMessage {
             sender: from,
@@ -307,16 +314,16 @@ pub(crate) mod made {
             size: 100,
             sync: None,
         });
-        push(h, from, What::Sent(m));
-        push(h, from, What::Resolved(m, SendResult::Sent));
+        push(h, from, EventKind::Sent(m));
+        push(h, from, EventKind::Resolved(m, OpResult::Sent));
         m
     }
 
-    pub(crate) fn deliver(h: &mut History, at: Life, m: MessageId) {
+    pub(crate) fn deliver(h: &mut History, at: Incarnation, m: MessageId) {
         let sent = h.message(m).clone();
         let from = h.id(sent.sender);
         let multicast = sent.to.is_none();
-        push(h, at, What::Delivered { message: m, from, multicast });
+        push(h, at, EventKind::Delivered { message: m, from, multicast });
     }
 
     pub(crate) fn names(found: &[super::Violation]) -> Vec<&'static str> {
@@ -334,8 +341,8 @@ mod tests {
     #[test]
     fn a_livelock_is_reported_as_f7_and_a_panic_by_its_text() {
         let mut h = trio();
-        push(&mut h, A, What::Livelock);
-        push(&mut h, B, What::Panicked("boom".into()));
+        push(&mut h, A, EventKind::Livelock);
+        push(&mut h, B, EventKind::Panicked("boom".into()));
         let found = broken_rules(&h);
         assert_eq!(names(&found), ["F7", "PANIC"]);
         assert!(found[1].text.contains("boom"));

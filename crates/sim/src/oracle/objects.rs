@@ -3,7 +3,7 @@
 
 use super::faults::Faults;
 use super::{Limit, primary, tally};
-use crate::connections::Life;
+use crate::connections::Incarnation;
 use crate::history::{History, Phase};
 use crate::linear::Verdict;
 use rgroups_core::{Duration, Time};
@@ -25,7 +25,7 @@ impl<'a> Timeouts<'a> {
     pub(super) fn is_late(
         &self,
         invariant: &'static str,
-        by: Life,
+        by: Incarnation,
         (begun, ended): (Time, Option<Time>),
         within: Duration,
     ) -> bool {

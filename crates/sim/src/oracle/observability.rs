@@ -3,8 +3,8 @@
 
 use super::faults::{by, is_within};
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
 use rgroups_core::{Duration, Trace, Uuid};
 use std::collections::BTreeSet;
 
@@ -21,13 +21,13 @@ pub fn check(h: &History) -> Vec<Violation> {
 }
 
 /// Who is missing in the next view has asked to leave or was let go, or an application was told why.
-fn exclusion(h: &History, life: Life) -> Option<Violation> {
+fn exclusion(h: &History, life: Incarnation) -> Option<Violation> {
     let is_explained = |m: Uuid, until: usize| {
         let leaves = h.life_of(m).and_then(|l| h.leave_of(l)).is_some_and(|i| i < until);
         leaves
             || h.facts.iter().enumerate().any(|(i, f)| match f.what {
-                What::ToldOfSuspect(suspect) => suspect == m && i < until,
-                What::Rejoining(_) => f.life == h.life_of(m),
+                EventKind::ToldOfSuspect(suspect) => suspect == m && i < until,
+                EventKind::Rejoining(_) => f.life == h.life_of(m),
                 _ => false,
             })
     };
@@ -55,7 +55,7 @@ fn exclusion(h: &History, life: Life) -> Option<Violation> {
 }
 
 /// Who was gone comes back only with a view that says so.
-fn hidden_merge(h: &History, life: Life) -> Option<Violation> {
+fn hidden_merge(h: &History, life: Incarnation) -> Option<Violation> {
     let mut gone: BTreeSet<Uuid> = BTreeSet::new();
     h.views_of(life).windows(2).find_map(|pair| {
         let (before, view) = (&pair[0].1, &pair[1].1);
@@ -78,15 +78,17 @@ fn hidden_merge(h: &History, life: Life) -> Option<Violation> {
 }
 
 /// A line that begins to wait gets some credit or goes on, or the application is told.
-fn block(h: &History, life: Life) -> Option<Violation> {
+fn block(h: &History, life: Incarnation) -> Option<Violation> {
     h.facts_of(life).find_map(|(i, f)| {
-        let What::Trace(Trace::Blocked { pool, .. }) = f.what else { return None };
+        let EventKind::Trace(Trace::Blocked { pool, .. }) = f.what else { return None };
         let soon = h.facts[i..].iter().take_while(|g| g.at <= f.at + LONG);
         let ends = soon.filter(|g| g.life == f.life).any(|g| match &g.what {
-            What::Blocked(_, by) => !by.is_empty(),
-            What::Trace(Trace::Unblocked { pool: p }) => *p == pool,
-            What::Trace(Trace::Credited { pool: p, .. }) => *p == pool && g.at > f.at + LONG / 2,
-            What::Died { .. } | What::LeaveAsked | What::Frozen(true) => true,
+            EventKind::Blocked(_, by) => !by.is_empty(),
+            EventKind::Trace(Trace::Unblocked { pool: p }) => *p == pool,
+            EventKind::Trace(Trace::Credited { pool: p, .. }) => {
+                *p == pool && g.at > f.at + LONG / 2
+            }
+            EventKind::Died { .. } | EventKind::LeaveAsked | EventKind::Frozen(true) => true,
             _ => false,
         });
         let text = || format!("waits for credit since {}, and is not told", f.at);
@@ -105,7 +107,7 @@ mod tests {
     #[test]
     fn an_unrequested_leave_breaks_n1_unless_the_minority_must_leave() {
         let mut h = together();
-        push(&mut h, C, What::Trace(Trace::Membership { state: "leaving" }));
+        push(&mut h, C, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(names(&check(&h)), ["N1"]);
         h.primary.minority = Minority::Leave;
@@ -122,7 +124,7 @@ mod tests {
     #[test]
     fn a_member_that_is_back_without_a_merge_breaks_n1() {
         let mut h = together();
-        push(&mut h, A, What::ToldOfSuspect(id(C)));
+        push(&mut h, A, EventKind::ToldOfSuspect(id(C)));
         install(&mut h, A, 4, A, &[A, B]);
         assert_eq!(check(&h), []);
         install(&mut h, A, 6, A, &[A, B, C]);
@@ -134,8 +136,12 @@ mod tests {
         let told_after = |delay| {
             let mut h = together();
             let at = now(&h);
-            push(&mut h, A, What::Trace(Trace::Blocked { pool: Pool::Unicast, by: vec![id(B)] }));
-            push_at(&mut h, at + delay, Some(A), What::Blocked(None, vec![id(B)]));
+            push(
+                &mut h,
+                A,
+                EventKind::Trace(Trace::Blocked { pool: Pool::Unicast, by: vec![id(B)] }),
+            );
+            push_at(&mut h, at + delay, Some(A), EventKind::Blocked(None, vec![id(B)]));
             names(&check(&h))
         };
         assert!(told_after(LONG).is_empty());

@@ -3,23 +3,24 @@
 //! and D2 (`sequencer`).
 
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
-use rgroups_core::{Trace, ViewId, tag};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::types::capabilities;
+use rgroups_core::{Trace, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What one member delivered in one view.
 struct Stay {
     view: ViewId,
     delivered: Vec<MessageId>,
-    /// The member keeps no copies, and ended the view with `TailUnknown`.
+    /// The member keeps no copies, and ended the view with `FlushIncomplete`.
     unrepaired: bool,
 }
 
 /// Checks D1.
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
-    let lives: Vec<(Life, Vec<Stay>)> = h.all_lives().map(|l| (l, stays(h, l))).collect();
+    let lives: Vec<(Incarnation, Vec<Stay>)> = h.all_lives().map(|l| (l, stays(h, l))).collect();
     let mut found = Vec::new();
     for (i, (a, of_a)) in lives.iter().enumerate() {
         for (b, of_b) in &lives[i + 1..] {
@@ -43,17 +44,21 @@ pub fn check(h: &History) -> Vec<Violation> {
     found
 }
 
-fn stays(h: &History, life: Life) -> Vec<Stay> {
+fn stays(h: &History, life: Incarnation) -> Vec<Stay> {
     let mut stays: Vec<Stay> = Vec::new();
     for (_, f) in h.facts_of(life) {
         match &f.what {
-            What::View(v) => {
+            EventKind::View(v) => {
                 stays.push(Stay { view: v.id, delivered: Vec::new(), unrepaired: false })
             }
-            What::Trace(Trace::TailUnknown { .. }) if !tag::repairs_tails(h.id(life)) => {
+            EventKind::Trace(Trace::FlushIncomplete { .. })
+                if !capabilities::repairs_tails(h.id(life)) =>
+            {
                 stays.last_mut().into_iter().for_each(|s| s.unrepaired = true);
             }
-            What::Delivered { message, multicast: true, .. } if h.message(*message).ordered => {
+            EventKind::Delivered { message, multicast: true, .. }
+                if h.message(*message).ordered =>
+            {
                 stays.last_mut().into_iter().for_each(|s| s.delivered.push(*message));
             }
             _ => {}
@@ -95,9 +100,9 @@ fn all(stays: &[Stay]) -> Vec<MessageId> {
 
 fn difference(
     h: &History,
-    a: Life,
+    a: Incarnation,
     of_a: &[MessageId],
-    b: Life,
+    b: Incarnation,
     of_b: &[MessageId],
 ) -> Option<Violation> {
     let places: BTreeMap<MessageId, usize> =

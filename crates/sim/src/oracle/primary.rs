@@ -4,16 +4,16 @@
 use super::convergence::alive_at;
 use super::faults::Faults;
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, Phase};
 use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
-use rgroups_core::{Primacy, Time, Trace, Uuid, View, ViewId};
+use rgroups_core::{PrimaryStatus, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// For so long a member trusted a view.
 struct Trust {
-    life: Life,
+    life: Incarnation,
     view: ViewId,
     from: Time,
     to: Time,
@@ -32,17 +32,19 @@ pub fn check(h: &History, members: u64) -> Vec<Violation> {
 /// Who trusted which view when.
 fn trust(h: &History) -> Vec<Trust> {
     let mut all: Vec<Trust> = Vec::new();
-    let mut open: BTreeMap<Life, usize> = BTreeMap::new();
+    let mut open: BTreeMap<Incarnation, usize> = BTreeMap::new();
     for f in &h.facts {
         let Some(life) = f.life else { continue };
         let said = match &f.what {
-            What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }) => {
-                Some((*view, f.at + *lasts))
-            }
-            What::Trace(Trace::Primary { .. })
-            | What::View(_)
-            | What::Died { .. }
-            | What::Left { .. } => None,
+            EventKind::Trace(Trace::Primary {
+                view,
+                primary_status: PrimaryStatus::Yes,
+                lasts,
+            }) => Some((*view, f.at + *lasts)),
+            EventKind::Trace(Trace::Primary { .. })
+            | EventKind::View(_)
+            | EventKind::Died { .. }
+            | EventKind::Left { .. } => None,
             _ => continue,
         };
         if let Some(last) = open.remove(&life) {
@@ -79,7 +81,7 @@ impl Chains {
     }
 
     /// The chain of the last view that `life` took for primary up to this time.
-    pub(super) fn at(&self, life: Life, at: Time) -> Option<usize> {
+    pub(super) fn at(&self, life: Incarnation, at: Time) -> Option<usize> {
         let last = self.trust.iter().rfind(|t| t.life == life && t.from <= at)?;
         self.by_view.get(&last.view).copied()
     }
@@ -114,13 +116,13 @@ fn formed(h: &History) -> Vec<(usize, &View)> {
         .facts
         .iter()
         .filter_map(|f| match &f.what {
-            What::View(v) => Some((v.id, &**v)),
+            EventKind::View(v) => Some((v.id, &**v)),
             _ => None,
         })
         .collect();
     let mut formed: Vec<(usize, &View)> = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
-        if let What::Trace(Trace::PrimaryFormed { view }) = &f.what
+        if let EventKind::Trace(Trace::PrimaryFormed { view }) = &f.what
             && let Some(view) = views.get(view)
             && formed.iter().all(|(_, v)| v.id != view.id)
         {
@@ -192,8 +194,8 @@ fn voters(view: &View, counts: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
 }
 
 /// The periods in which a member accepts no send, because it is not sure to be in the primary view.
-pub(super) fn refusals(h: &History) -> Vec<(Life, Time, Time)> {
-    let mut since: BTreeMap<Life, Time> = BTreeMap::new();
+pub(super) fn refusals(h: &History) -> Vec<(Incarnation, Time, Time)> {
+    let mut since: BTreeMap<Incarnation, Time> = BTreeMap::new();
     let mut periods = Vec::new();
     for t in trust(h).iter().filter(|_| h.primary.minority != Minority::Report) {
         let from = since.insert(t.life, t.to).unwrap_or(Time::ZERO);
@@ -241,7 +243,7 @@ fn broken_chain(h: &History) -> Vec<Violation> {
 }
 
 fn first_installed(h: &History, view: ViewId) -> Option<usize> {
-    h.facts.iter().position(|f| matches!(&f.what, What::View(v) if v.id == view))
+    h.facts.iter().position(|f| matches!(&f.what, EventKind::View(v) if v.id == view))
 }
 
 /// The limit that applies if the members that are alive at rest cannot form a primary view: they are
@@ -267,7 +269,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
         let Some(life) = h.life_of(m) else { return false };
         let (Some(asked), Some(end)) = (h.departure_of(life), h.end_of(life)) else { return false };
         let last_view = h.views_of(life).pop();
-        let has_excluded = |l: &Life| {
+        let has_excluded = |l: &Incarnation| {
             let views = h.views_of(*l);
             let mut earlier = views.iter().rev().filter(|(i, _)| *i < asked);
             earlier.next().is_some_and(|(_, v)| !v.contains(m))
@@ -275,7 +277,7 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
         };
         let hears = |s: &Uuid| survivors.contains(s) && !h.life_of(*s).iter().any(has_excluded);
         end < rest
-            && matches!(h.facts[end].what, What::Left { confirmed: true })
+            && matches!(h.facts[end].what, EventKind::Left { confirmed: true })
             && last_view.is_some_and(|(_, v)| v.members.iter().any(hears))
             && faults.none_in(h.facts[asked].at, h.facts[end].at)
     };
@@ -309,22 +311,25 @@ pub(super) fn lost_majority(h: &History, members: u64) -> Option<Limit> {
 }
 
 /// A member that is closing keeps its vote until its accepted messages have arrived.
-fn has_resigned(h: &History, life: Life, end: usize) -> bool {
-    let leaving = |w: &What| matches!(w, What::Trace(Trace::Membership { state: "leaving" }));
+fn has_resigned(h: &History, life: Incarnation, end: usize) -> bool {
+    let leaving =
+        |w: &EventKind| matches!(w, EventKind::Trace(Trace::Membership { state: "leaving" }));
     h.facts_of(life).any(|(i, f)| i < end && leaving(&f.what))
 }
 
-fn has_asked_to_leave(h: &History, life: Life, end: usize) -> bool {
+fn has_asked_to_leave(h: &History, life: Incarnation, end: usize) -> bool {
     h.leave_of(life).is_some_and(|i| i < end)
 }
 
 /// P3: at rest everybody takes its view for the primary one, unless the majority was lost.
 fn undecided(h: &History, members: u64, trust: &[Trust]) -> Vec<Violation> {
-    let has_primary = h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::Primary { .. })));
+    let has_primary =
+        h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::Primary { .. })));
     let Some(rest) = h.phase(Phase::AtRest).filter(|_| has_primary) else { return Vec::new() };
     let (at, limit) = (h.facts[rest].at, lost_majority(h, members));
-    let here = |l: &Life| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
-    let trusts = |l: &Life| trust.iter().any(|t| t.life == *l && t.from <= at && at < t.to);
+    let here =
+        |l: &Incarnation| h.departure_of(*l).is_none_or(|i| i > rest) && !h.views_of(*l).is_empty();
+    let trusts = |l: &Incarnation| trust.iter().any(|t| t.life == *l && t.from <= at && at < t.to);
     h.all_lives()
         .filter(|l| here(l) && tally::violates("P3", trusts(l), limit))
         .map(|l| {
@@ -340,11 +345,15 @@ mod tests {
     use super::*;
     use rgroups_core::Duration;
 
-    fn says(h: &mut History, life: Life, n: u64, creator: Life, ms: u64) {
+    fn says(h: &mut History, life: Incarnation, n: u64, creator: Incarnation, ms: u64) {
         let view = ViewId { id: n, creator: id(creator) };
         let lasts = Duration::from_millis(ms);
-        push(h, life, What::Trace(Trace::PrimaryFormed { view }));
-        push(h, life, What::Trace(Trace::Primary { view, primacy: Primacy::Yes, lasts }));
+        push(h, life, EventKind::Trace(Trace::PrimaryFormed { view }));
+        push(
+            h,
+            life,
+            EventKind::Trace(Trace::Primary { view, primary_status: PrimaryStatus::Yes, lasts }),
+        );
     }
 
     #[test]
@@ -383,7 +392,7 @@ mod tests {
             install(&mut h, A, 4, A, &[A, B, C]);
             install(&mut h, B, 5, B, &[B, C]);
             says(&mut h, B, 5, B, 0);
-            push(&mut h, A, What::Trace(Trace::PrimaryFormed { view: view(4, A, &[A]).id }));
+            push(&mut h, A, EventKind::Trace(Trace::PrimaryFormed { view: view(4, A, &[A]).id }));
             if trusted {
                 says(&mut h, A, 4, A, 1);
             }
@@ -443,8 +452,8 @@ mod tests {
     fn members_that_left_do_not_count_in_p2() {
         let mut h = together();
         says(&mut h, A, 3, A, 1);
-        push(&mut h, A, What::LeaveAsked);
-        push(&mut h, B, What::LeaveAsked);
+        push(&mut h, A, EventKind::LeaveAsked);
+        push(&mut h, B, EventKind::LeaveAsked);
         install(&mut h, C, 4, C, &[C]);
         says(&mut h, C, 4, C, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
@@ -455,7 +464,7 @@ mod tests {
         let mut h = together();
         says(&mut h, A, 3, A, 1);
         install(&mut h, A, 4, A, &[A, B]);
-        push(&mut h, B, What::LeaveAsked);
+        push(&mut h, B, EventKind::LeaveAsked);
         says(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
     }
@@ -464,8 +473,8 @@ mod tests {
     fn who_had_left_when_the_view_was_installed_does_not_count_in_p2() {
         let mut h = together();
         says(&mut h, A, 3, A, 1);
-        push(&mut h, B, What::LeaveAsked);
-        push(&mut h, B, What::Trace(Trace::Membership { state: "leaving" }));
+        push(&mut h, B, EventKind::LeaveAsked);
+        push(&mut h, B, EventKind::Trace(Trace::Membership { state: "leaving" }));
         install(&mut h, A, 4, A, &[A, B]);
         says(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), ["P2"]);
@@ -475,7 +484,7 @@ mod tests {
     fn a_closing_member_that_has_not_resigned_counts_in_p2() {
         let mut h = together();
         says(&mut h, A, 3, A, 1);
-        push(&mut h, B, What::LeaveAsked);
+        push(&mut h, B, EventKind::LeaveAsked);
         install(&mut h, A, 4, A, &[A, B]);
         says(&mut h, A, 4, A, 1);
         assert_eq!(names(&check(&h, 3)), Vec::<&str>::new());
@@ -496,7 +505,7 @@ mod tests {
         for (crashed, expected) in [(&[C][..], vec!["P3"]), (&[B, C], vec![])] {
             let mut h = together();
             says(&mut h, A, 3, A, 1);
-            crashed.iter().for_each(|l| push(&mut h, *l, What::Died { power_off: false }));
+            crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);
         }
@@ -504,7 +513,7 @@ mod tests {
 
     #[test]
     fn a_lost_view_of_another_chain_excuses_p3_only_if_it_could_have_become_primary() {
-        let [d, e, f, g] = [3, 4, 5, 6].map(Life);
+        let [d, e, f, g] = [3, 4, 5, 6].map(Incarnation);
         for (lost, excused) in [(&[A, B, d][..], true), (&[A, g, d], false)] {
             let mut h = together();
             for (life, name) in [(d, "D"), (e, "E"), (f, "F"), (g, "G")] {
@@ -513,7 +522,7 @@ mod tests {
             says(&mut h, A, 3, A, 1);
             install(&mut h, d, 4, A, lost);
             for life in [A, B, C, g] {
-                push(&mut h, life, What::Died { power_off: false });
+                push(&mut h, life, EventKind::Died { power_off: false });
             }
             install(&mut h, e, 1, e, &[e, f]);
             says(&mut h, e, 1, e, 1);
@@ -524,16 +533,16 @@ mod tests {
 
     #[test]
     fn joiners_are_bound_by_a_primary_view_that_they_were_not_in() {
-        let [d, e, f] = [3, 4, 5].map(Life);
+        let [d, e, f] = [3, 4, 5].map(Incarnation);
         for (crashed, excused) in [(&[A, B][..], true), (&[], false)] {
             let mut h = together();
             says(&mut h, A, 3, A, 1);
-            push(&mut h, C, What::Died { power_off: false });
+            push(&mut h, C, EventKind::Died { power_off: false });
             for (life, name) in [(d, "D"), (e, "E"), (f, "F")] {
                 add(&mut h, life, name);
             }
             install(&mut h, d, 4, A, &[A, B, d, e, f]);
-            crashed.iter().for_each(|l| push(&mut h, *l, What::Died { power_off: false }));
+            crashed.iter().for_each(|l| push(&mut h, *l, EventKind::Died { power_off: false }));
             phase(&mut h, Phase::AtRest);
             assert_eq!(lost_majority(&h, 3).is_some(), excused, "{crashed:?}");
         }
@@ -544,11 +553,11 @@ mod tests {
         for (was_primary, expected) in [(true, vec!["P3"]), (false, vec![])] {
             let mut h = together();
             let (view, lasts) = (view(3, A, &[A]).id, Duration::ZERO);
-            let primacy = if was_primary { Primacy::Yes } else { Primacy::No };
-            push(&mut h, A, What::Trace(Trace::Primary { view, primacy, lasts }));
+            let primary_status = if was_primary { PrimaryStatus::Yes } else { PrimaryStatus::No };
+            push(&mut h, A, EventKind::Trace(Trace::Primary { view, primary_status, lasts }));
             for life in [B, C] {
-                push(&mut h, life, What::LeaveAsked);
-                push(&mut h, life, What::Left { confirmed: true });
+                push(&mut h, life, EventKind::LeaveAsked);
+                push(&mut h, life, EventKind::Left { confirmed: true });
             }
             phase(&mut h, Phase::AtRest);
             assert_eq!(names(&check(&h, 3)), expected);

@@ -5,8 +5,8 @@ use super::convergence::alive_at;
 use super::faults::{Faults, Kind, by, is_within, position_after};
 use super::timeliness::view_at;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{Fact, History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History};
 use crate::network::Host;
 use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let faults = Faults::of(h);
     let mut cut: &[(Host, Host)] = &[];
     for (i, change) in changes.iter().enumerate() {
-        if let What::Split(ways) = &change.what {
+        if let EventKind::Split(ways) = &change.what {
             cut = ways;
         }
         let deadline = change.at + bounds.view_change() + bounds.merge();
@@ -35,24 +35,30 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// Whether this may be the reason for views.
-fn is_change(what: &What) -> bool {
+fn is_change(what: &EventKind) -> bool {
     matches!(
         what,
-        What::Started | What::LeaveAsked | What::Died { .. } | What::Frozen(_) | What::Split(_)
+        EventKind::Started
+            | EventKind::LeaveAsked
+            | EventKind::Died { .. }
+            | EventKind::Frozen(_)
+            | EventKind::Split(_)
     )
 }
 
 /// B3: those who reach each other, and nobody else, have one view of just themselves.
 fn sides(h: &History, cut: &[(Host, Host)], at: Time, hampered: bool) -> Vec<Violation> {
     let alive = alive_at(h, position_after(h, at));
-    let reaches = |a: Life, b: Life| !cut.contains(&(h.lives[a.0].host, h.lives[b.0].host));
-    let side =
-        |a: Life| -> Vec<Life> { alive.iter().copied().filter(|b| reaches(a, *b)).collect() };
+    let reaches =
+        |a: Incarnation, b: Incarnation| !cut.contains(&(h.lives[a.0].host, h.lives[b.0].host));
+    let side = |a: Incarnation| -> Vec<Incarnation> {
+        alive.iter().copied().filter(|b| reaches(a, *b)).collect()
+    };
     // With cuts of one direction, or of some pairs, there are no sides.
     let partial = !alive.iter().all(|a| side(*a).iter().all(|b| side(*b) == side(*a)));
     let limit = partial.then_some(Limit::PartialConnectivity);
     let limit = limit.or(hampered.then_some(Limit::DeadlinesDuringFaults));
-    let is_settled = |life: Life| {
+    let is_settled = |life: Incarnation| {
         let expected: BTreeSet<Uuid> = side(life).into_iter().map(|l| h.id(l)).collect();
         let view = view_at(h, life, at);
         side(life).into_iter().all(|l| view_at(h, l, at) == view)
@@ -86,15 +92,15 @@ mod tests {
     use rgroups_core::Duration;
 
     /// C is cut off for so many seconds; A and B have a view without it.
-    fn split(seconds: u64, of_c: &[Life]) -> Vec<Violation> {
+    fn split(seconds: u64, of_c: &[Incarnation]) -> Vec<Violation> {
         let mut h = together();
         let ways = [(0, 2), (2, 0), (1, 2), (2, 1)].map(|(a, b)| (Host(a), Host(b)));
         let at = now(&h);
-        push_at(&mut h, at, None, What::Split(ways.into()));
+        push_at(&mut h, at, None, EventKind::Split(ways.into()));
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, B, 4, A, &[A, B]);
         install(&mut h, C, 4, C, of_c);
-        push_at(&mut h, at + Duration::from_secs(seconds), None, What::Split([].into()));
+        push_at(&mut h, at + Duration::from_secs(seconds), None, EventKind::Split([].into()));
         check(&h, &conditions())
     }
 

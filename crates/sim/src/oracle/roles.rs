@@ -4,8 +4,8 @@ use super::bounds::Bounds;
 use super::convergence::alive_at;
 use super::faults::{Faults, by};
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
 use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 /// A view, who installed it, and when each did.
 struct Installed {
     view: Arc<View>,
-    by: Vec<(Life, Time)>,
+    by: Vec<(Incarnation, Time)>,
 }
 
 /// A7: two different views of the same number are not installed by members of both, unless a fault
@@ -37,7 +37,7 @@ fn single_hand_over(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violat
     let suspicions: Vec<Time> = h
         .facts
         .iter()
-        .filter(|f| matches!(f.what, What::Trace(Trace::Suspected { .. })))
+        .filter(|f| matches!(f.what, EventKind::Trace(Trace::Suspected { .. })))
         .map(|f| f.at)
         .collect();
     let calm = |from: Time, to: Time| {
@@ -78,7 +78,7 @@ fn set_apart(
     w: &Installed,
     calm: &impl Fn(Time, Time) -> bool,
 ) -> Option<Violation> {
-    let of_both = |life: &Life| v.view.contains(h.id(*life)) && w.view.contains(h.id(*life));
+    let of_both = |life: &Incarnation| v.view.contains(h.id(*life)) && w.view.contains(h.id(*life));
     let ours = v.by.iter().filter(|(l, _)| of_both(l));
     let pairs = ours.flat_map(|(p, at)| {
         let theirs = w.by.iter().filter(|(l, _)| of_both(l));
@@ -111,9 +111,9 @@ fn one_coordinator(h: &History, position: usize) -> Vec<Violation> {
 }
 
 /// What GMS of this member said last that it is.
-pub(crate) fn role_at(h: &History, life: Life, position: usize) -> Option<&'static str> {
+pub(crate) fn role_at(h: &History, life: Incarnation, position: usize) -> Option<&'static str> {
     let roles = h.facts_of(life).filter_map(|(i, f)| match f.what {
-        What::Trace(Trace::Membership { state }) if i < position => Some(state),
+        EventKind::Trace(Trace::Membership { state }) if i < position => Some(state),
         _ => None,
     });
     roles.last()
@@ -129,8 +129,8 @@ mod tests {
         names(&check(h, &conditions()))
     }
 
-    fn role(h: &mut History, life: Life, state: &'static str) {
-        push(h, life, What::Trace(Trace::Membership { state }));
+    fn role(h: &mut History, life: Incarnation, state: &'static str) {
+        push(h, life, EventKind::Trace(Trace::Membership { state }));
     }
 
     #[test]
@@ -145,7 +145,7 @@ mod tests {
     fn two_successors_after_a_split_break_nothing() {
         let mut h = together();
         let at = now(&h);
-        push_at(&mut h, at, None, What::Split([(Host(0), Host(1))].into()));
+        push_at(&mut h, at, None, EventKind::Split([(Host(0), Host(1))].into()));
         install(&mut h, B, 4, B, &[B, C]);
         install(&mut h, C, 4, C, &[C, B]);
         assert!(found(&h).is_empty());

@@ -9,8 +9,8 @@ use super::synchrony::sent_in;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, delivery, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,10 +40,10 @@ fn is_ordered(h: &History, m: MessageId) -> bool {
     sent.to.is_none() && sent.ordered && sent.reliable
 }
 
-fn repeated(h: &History, life: Life) -> Vec<Violation> {
+fn repeated(h: &History, life: Incarnation) -> Vec<Violation> {
     let mut seen = BTreeSet::new();
     let delivered = h.facts_of(life).filter_map(|(_, f)| match f.what {
-        What::Delivered { message, multicast: true, .. } => Some(message),
+        EventKind::Delivered { message, multicast: true, .. } => Some(message),
         _ => None,
     });
     let again =
@@ -53,7 +53,7 @@ fn repeated(h: &History, life: Life) -> Vec<Violation> {
 
 /// One member's way from a view to one in which another member orders; the former one is gone.
 struct Passage {
-    life: Life,
+    life: Incarnation,
     /// The view before.
     came_from: Option<ViewId>,
     view: Arc<View>,
@@ -65,7 +65,7 @@ struct Passage {
     limit: Option<Limit>,
 }
 
-fn passages(h: &History, life: Life) -> Vec<Passage> {
+fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
     let views = h.views_of(life);
     let mut passages = Vec::new();
     for (n, pair) in views.windows(2).enumerate() {
@@ -77,13 +77,15 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
         let mut limit = None;
         for (i, f) in h.facts_of(life).take_while(|(i, _)| *i < pair[1].0) {
             match &f.what {
-                What::Delivered { message, multicast: true, .. } if is_ordered(h, *message) => {
+                EventKind::Delivered { message, multicast: true, .. }
+                    if is_ordered(h, *message) =>
+                {
                     before.insert(*message);
                     if i > pair[0].0 {
                         within.insert(*message);
                     }
                 }
-                What::Trace(Trace::TailUnknown { .. }) if i > pair[0].0 => {
+                EventKind::Trace(Trace::FlushIncomplete { .. }) if i > pair[0].0 => {
                     limit = Some(Limit::UnknownTail);
                 }
                 _ => {}
@@ -176,7 +178,7 @@ fn held_up(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 /// When the member got another sequencer.
-fn changes(h: &History, life: Life) -> Vec<Time> {
+fn changes(h: &History, life: Incarnation) -> Vec<Time> {
     let views = h.views_of(life);
     let change = |w: &[(usize, Arc<View>)]| {
         (w[0].1.coordinator() != w[1].1.coordinator()).then(|| h.facts[w[1].0].at)
@@ -185,14 +187,14 @@ fn changes(h: &History, life: Life) -> Vec<Time> {
 }
 
 /// The ordered multicasts of a member that end when they are admitted: from when to when.
-fn sends(h: &History, life: Life) -> Vec<(MessageId, Time, Time)> {
+fn sends(h: &History, life: Incarnation) -> Vec<(MessageId, Time, Time)> {
     let mut sends: BTreeMap<MessageId, (Time, Time)> = BTreeMap::new();
     for (_, f) in h.facts_of(life) {
         match f.what {
-            What::Sent(m) if is_ordered(h, m) && h.message(m).sync.is_none() => {
+            EventKind::Sent(m) if is_ordered(h, m) && h.message(m).sync.is_none() => {
                 sends.insert(m, (f.at, Time(u64::MAX)));
             }
-            What::Resolved(m, _) => {
+            EventKind::Resolved(m, _) => {
                 sends.entry(m).and_modify(|(_, to)| *to = f.at);
             }
             _ => {}
@@ -203,9 +205,9 @@ fn sends(h: &History, life: Life) -> Vec<(MessageId, Time, Time)> {
 
 /// When an application read slowly or not at all.
 fn fasting(h: &History) -> Vec<(Time, Time)> {
-    let mut spans: Vec<(Option<Life>, Time, Time)> = Vec::new();
+    let mut spans: Vec<(Option<Incarnation>, Time, Time)> = Vec::new();
     for f in &h.facts {
-        if let What::Consumes(rate) = f.what {
+        if let EventKind::Consumes(rate) = f.what {
             let open = spans.iter_mut().filter(|s| s.0 == f.life && s.2 == Time(u64::MAX));
             open.for_each(|s| s.2 = f.at);
             if rate.is_some() {
@@ -220,7 +222,7 @@ fn fasting(h: &History) -> Vec<(Time, Time)> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::{Duration, SendResult};
+    use rgroups_core::{Duration, OpResult};
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h, &conditions()))
@@ -235,7 +237,7 @@ mod tests {
             deliver(&mut h, C, m);
         }
         if unknown {
-            push(&mut h, C, What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         }
         [B, C].into_iter().for_each(|l| install(&mut h, l, 4, B, &[B, C]));
         if !both {
@@ -294,14 +296,14 @@ mod tests {
     /// B sends when A has died, gets another view, and its call ends so long after that.
     fn a_send_that_ends_after(seconds: u64, and: impl Fn(&mut History)) -> Vec<&'static str> {
         let mut h = together();
-        push(&mut h, A, What::Died { power_off: false });
+        push(&mut h, A, EventKind::Died { power_off: false });
         and(&mut h);
         let m = send(&mut h, B, None);
         h.facts.pop();
         install(&mut h, B, 4, B, &[B, C]);
         let later = now(&h) + Duration::from_secs(seconds);
-        push_at(&mut h, later, Some(B), What::Resolved(m, SendResult::Sent));
-        push_at(&mut h, later + Duration::from_secs(60), Some(B), What::Consumes(None));
+        push_at(&mut h, later, Some(B), EventKind::Resolved(m, OpResult::Sent));
+        push_at(&mut h, later + Duration::from_secs(60), Some(B), EventKind::Consumes(None));
         found(&h)
     }
 
@@ -313,9 +315,9 @@ mod tests {
 
     #[test]
     fn an_application_that_does_not_read_and_a_frozen_process_hold_up_whom_they_like() {
-        let fasts = |h: &mut History| push(h, C, What::Consumes(Some(0)));
+        let fasts = |h: &mut History| push(h, C, EventKind::Consumes(Some(0)));
         assert!(a_send_that_ends_after(40, fasts).is_empty());
-        let frozen = |h: &mut History| push(h, C, What::Frozen(true));
+        let frozen = |h: &mut History| push(h, C, EventKind::Frozen(true));
         assert!(a_send_that_ends_after(40, frozen).is_empty());
     }
 }

@@ -1,10 +1,10 @@
 //! G: stability and digests. Nothing is discarded that a member may still need.
 
 use super::{Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
 use crate::transcript;
-use rgroups_core::event::WindowKind;
+use rgroups_core::stack::event::WindowKind;
 use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut purged: BTreeMap<(Life, Uuid), i64> = BTreeMap::new();
-    let mut delivered: BTreeMap<(Life, Uuid), i64> = BTreeMap::new();
+    let mut purged: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
+    let mut delivered: BTreeMap<(Incarnation, Uuid), i64> = BTreeMap::new();
     for f in &h.facts {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::PurgedTooEarly { .. } => {
+            EventKind::PurgedTooEarly { .. } => {
                 let text = format!("{} {}", h.name(life), transcript::describe(&f.what, h));
                 found.push(Violation::new("G1", text));
             }
-            What::Trace(Trace::Purged { of, upto }) => {
+            EventKind::Trace(Trace::Purged { of, upto }) => {
                 let before = purged.insert((life, *of), *upto).unwrap_or(i64::MIN);
                 tally::checked("G1", 1);
                 if tally::violates("G3", before <= *upto, None) {
@@ -31,11 +31,11 @@ pub fn check(h: &History) -> Vec<Violation> {
                 }
             }
             // Windows start anew with the membership.
-            What::View(v) => {
+            EventKind::View(v) => {
                 purged.retain(|(l, m), _| *l != life || v.contains(*m));
                 delivered.retain(|(l, m), _| *l != life || v.contains(*m));
             }
-            What::Windows(list) => {
+            EventKind::Windows(list) => {
                 for g in list.iter().filter(|g| g.kind == WindowKind::Multicast) {
                     let before = delivered.insert((life, g.peer), g.delivered);
                     tally::checked("G2", 1);
@@ -64,13 +64,13 @@ pub fn check(h: &History) -> Vec<Violation> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::event::WindowGauge;
+    use rgroups_core::stack::event::WindowGauge;
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h))
     }
 
-    fn window(low: i64, delivered: i64, received: i64) -> What {
+    fn window(low: i64, delivered: i64, received: i64) -> EventKind {
         let kind = WindowKind::Multicast;
         let g = WindowGauge {
             peer: id(B),
@@ -82,13 +82,13 @@ mod tests {
             bytes: 0,
             messages: 0,
         };
-        What::Windows(vec![g])
+        EventKind::Windows(vec![g])
     }
 
     #[test]
     fn a_purge_of_what_somebody_lacks_breaks_g1() {
         let mut h = together();
-        push(&mut h, A, What::PurgedTooEarly { of: id(B), upto: 5, behind: vec![(id(C), 4)] });
+        push(&mut h, A, EventKind::PurgedTooEarly { of: id(B), upto: 5, behind: vec![(id(C), 4)] });
         assert_eq!(found(&h), ["G1"]);
     }
 
@@ -113,7 +113,7 @@ mod tests {
     fn a_stability_that_goes_back_breaks_g3() {
         let mut h = together();
         for upto in [5, 4] {
-            push(&mut h, A, What::Trace(Trace::Purged { of: id(B), upto }));
+            push(&mut h, A, EventKind::Trace(Trace::Purged { of: id(B), upto }));
         }
         assert_eq!(found(&h), ["G3"]);
     }

@@ -4,14 +4,14 @@
 use super::faults::{Faults, by};
 use super::{Limit, Violation, tally};
 use crate::cluster::StateEnded;
-use crate::connections::Life;
-use crate::history::{Fact, History, MessageId, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History, MessageId, Phase};
 use rgroups_core::{Duration, OpId, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A call for a state.
 struct Fetch<'a> {
-    by: Life,
+    by: Incarnation,
     began: usize,
     within: Duration,
     /// How it ended, and what the application was given just before.
@@ -30,7 +30,7 @@ pub fn check(h: &History, ordered: bool) -> Vec<Violation> {
         found.extend(given_at_rest(h, f));
         found.extend(another_cut(h, f, &fetches));
     }
-    let last: BTreeMap<Life, &Fetch<'_>> =
+    let last: BTreeMap<Incarnation, &Fetch<'_>> =
         fetches.iter().filter(|f| f.taken.is_some()).map(|f| (f.by, f)).collect();
     found.extend(last.values().filter_map(|f| gap(h, f, &fetches, ordered)));
     found.extend(h.facts.iter().find_map(|f| beyond_window(h, f)));
@@ -47,13 +47,13 @@ fn needless_report(
     ordered: bool,
 ) -> Option<Violation> {
     let fact = &h.facts[position];
-    let What::Trace(Trace::MissingFromState { from, count }) = fact.what else { return None };
+    let EventKind::Trace(Trace::MissingFromState { from, count }) = fact.what else { return None };
     let (life, sender) = (fact.life?, h.life_of(from)?);
     let own = fetches.iter().filter(|f| f.by == life && f.began < position);
     let states: Vec<&[MessageId]> = own.filter_map(|f| f.taken).collect();
     let is_lacking = |(_, f): &(usize, &Fact)| match f.what {
-        What::Sent(m) => h.message(m).to.is_none() && states.iter().any(|s| !s.contains(&m)),
-        What::Calls(_) => !states.is_empty(),
+        EventKind::Sent(m) => h.message(m).to.is_none() && states.iter().any(|s| !s.contains(&m)),
+        EventKind::Calls(_) => !states.is_empty(),
         _ => false,
     };
     let lacking = h.facts_of(sender).take_while(|(i, _)| *i < position).filter(is_lacking).count();
@@ -63,7 +63,7 @@ fn needless_report(
     let latest = fetches.iter().rfind(|f| f.by == life && f.began < position && f.taken.is_some());
     let merge_is_held = |(i, f): (usize, &Fact)| {
         let during = |f: &Fetch<'_>| f.began < i && f.ended.is_none_or(|e| i < e.0);
-        matches!(&f.what, What::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
+        matches!(&f.what, EventKind::Trace(Trace::ViewHeld(v)) if v.is_merge() && i < position)
             && latest.is_some_and(during)
     };
     let twice = !holds && ordered && h.facts_of(life).any(merge_is_held);
@@ -74,26 +74,26 @@ fn needless_report(
 /// I3: of a state in parts no more waits for the application than the window allows. (That views and
 /// other transfers go on meanwhile is judged as in every run.)
 fn beyond_window(h: &History, f: &Fact) -> Option<Violation> {
-    let What::StateUnread { bytes, window } = f.what else { return None };
+    let EventKind::StateUnread { bytes, window } = f.what else { return None };
     let life = f.life.filter(|_| tally::violates("I3", bytes <= window, None))?;
     Some(by(h, "I3", life, &format!("holds {bytes} bytes of a state at {}, of {window}", f.at)))
 }
 
 fn fetches(h: &History) -> Vec<Fetch<'_>> {
-    let mut fetches: BTreeMap<(Life, OpId), Fetch<'_>> = BTreeMap::new();
-    let mut taken: BTreeMap<Life, &[MessageId]> = BTreeMap::new();
+    let mut fetches: BTreeMap<(Incarnation, OpId), Fetch<'_>> = BTreeMap::new();
+    let mut taken: BTreeMap<Incarnation, &[MessageId]> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::FetchesState(op, within) => {
+            EventKind::FetchesState(op, within) => {
                 let (began, within) = (i, *within);
                 let fetch = Fetch { by: life, began, within, ended: None, taken: None };
                 fetches.insert((life, *op), fetch);
             }
-            What::StateTaken(known) => {
+            EventKind::StateTaken(known) => {
                 taken.insert(life, known);
             }
-            What::StateFetched(op, end) => {
+            EventKind::StateFetched(op, end) => {
                 if let Some(fetch) = fetches.get_mut(&(life, *op)) {
                     fetch.ended = Some((i, end));
                     fetch.taken = taken.remove(&life);
@@ -111,7 +111,7 @@ impl Fetch<'_> {
     }
 
     /// Who gave it.
-    fn provider(&self, h: &History) -> Option<Life> {
+    fn provider(&self, h: &History) -> Option<Incarnation> {
         match self.ended? {
             (_, StateEnded::Given(provider, _)) => h.life_of(*provider),
             _ => None,
@@ -119,11 +119,12 @@ impl Fetch<'_> {
     }
 
     /// The moments between `since` and the end of the call at which that member was asked.
-    fn asked(&self, h: &History, provider: Life, since: usize) -> Vec<usize> {
+    fn asked(&self, h: &History, provider: Incarnation, since: usize) -> Vec<usize> {
         let end = self.ended.map_or(usize::MAX, |(i, _)| i);
         let reader = h.id(self.by);
         let asked = h.facts_of(provider).filter(|(i, f)| {
-            (since..end).contains(i) && matches!(f.what, What::StateRequested(by) if by == reader)
+            (since..end).contains(i)
+                && matches!(f.what, EventKind::StateRequested(by) if by == reader)
         });
         asked.map(|(i, _)| i).collect()
     }
@@ -144,7 +145,7 @@ impl Fetch<'_> {
 /// I1: no call lasts longer than its time; but who does not run cannot notice.
 fn in_time(h: &History, fetch: &Fetch<'_>, faults: &Faults) -> Option<Violation> {
     // The time begins when there is a view.
-    let outside = h.facts_of(fetch.by).find(|(_, f)| matches!(f.what, What::View(_)))?.0;
+    let outside = h.facts_of(fetch.by).find(|(_, f)| matches!(f.what, EventKind::View(_)))?.0;
     let began = h.facts[fetch.began.max(outside)].at;
     let ended = match (fetch.ended, h.departure_of(fetch.by)) {
         (Some((i, _)), _) | (None, Some(i)) => h.facts[i].at,
@@ -171,12 +172,12 @@ fn given_at_rest(h: &History, fetch: &Fetch<'_>) -> Option<Violation> {
 }
 
 /// What the application of a member knew at a moment: states that it was given, and what was delivered since.
-fn known(h: &History, l: Life, until: usize) -> Vec<MessageId> {
+fn known(h: &History, l: Incarnation, until: usize) -> Vec<MessageId> {
     let mut known = Vec::new();
     for (_, f) in h.facts_of(l).take_while(|(i, _)| *i < until) {
         match &f.what {
-            What::Delivered { message, multicast: true, .. } => known.push(*message),
-            What::StateTaken(state) => known = state.to_vec(),
+            EventKind::Delivered { message, multicast: true, .. } => known.push(*message),
+            EventKind::StateTaken(state) => known = state.to_vec(),
             _ => {}
         }
     }
@@ -196,12 +197,12 @@ fn another_cut(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>]) -> Option<
 }
 
 /// I2: nothing is both in a state and delivered after it.
-fn twice(h: &History, l: Life) -> Option<Violation> {
+fn twice(h: &History, l: Incarnation) -> Option<Violation> {
     let mut known: BTreeSet<MessageId> = BTreeSet::new();
     for (_, f) in h.facts_of(l) {
         match &f.what {
-            What::StateTaken(state) => known = state.iter().copied().collect(),
-            What::Delivered { message, multicast: true, .. }
+            EventKind::StateTaken(state) => known = state.iter().copied().collect(),
+            EventKind::Delivered { message, multicast: true, .. }
                 if h.message(*message).reliable && !known.insert(*message) =>
             {
                 return Some(by(h, "I2", l, &format!("#{} twice, at {}", message.0, f.at)));
@@ -225,7 +226,7 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
     let has: BTreeSet<MessageId> = known(h, fetch.by, rest).into_iter().collect();
     let later = h.facts_of(provider).skip_while(|(i, _)| *i < cut).take_while(|(i, _)| *i < rest);
     let lacking = later.filter_map(|(_, f)| match &f.what {
-        What::Delivered { message, multicast: true, .. } => Some(*message),
+        EventKind::Delivered { message, multicast: true, .. } => Some(*message),
         _ => None,
     });
     // What the reader sends itself it need not be given.
@@ -234,12 +235,13 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
     let undone = |m: &MessageId| {
         let own = || h.facts_of(fetch.by).take_while(|(i, _)| *i < rest);
         let delivered = own().any(|(i, f)| {
-            i < fetch.began && matches!(f.what, What::Delivered { message, .. } if message == *m)
+            i < fetch.began
+                && matches!(f.what, EventKind::Delivered { message, .. } if message == *m)
         });
         let sender = h.id(h.message(*m).sender);
         let reported = own().any(|(i, f)| {
             i > cut
-                && matches!(f.what, What::Trace(Trace::MissingFromState { from, .. }) if from == sender)
+                && matches!(f.what, EventKind::Trace(Trace::MissingFromState { from, .. }) if from == sender)
         });
         (ordered && delivered && reported).then_some(Limit::OrderedOnBothSides)
     };
@@ -253,12 +255,14 @@ fn gap(h: &History, fetch: &Fetch<'_>, fetches: &[Fetch<'_>], ordered: bool) -> 
 }
 
 /// The limit under which a member may deliver other multicasts than the rest `during` these positions.
-fn disturbance(h: &History, l: Life, during: std::ops::Range<usize>) -> Option<Limit> {
+fn disturbance(h: &History, l: Incarnation, during: std::ops::Range<usize>) -> Option<Limit> {
     h.facts_of(l).filter(|(i, _)| during.contains(i)).find_map(|(_, f)| match &f.what {
-        What::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
-        What::Rejoining(_) => Some(Limit::SeparatedMembers),
-        What::Trace(Trace::TailUnknown { .. }) => Some(Limit::UnknownTail),
-        What::Trace(Trace::OrderedTailDiscarded { .. }) => Some(super::tails::discard_limit(h, l)),
+        EventKind::View(v) if v.is_merge() => Some(Limit::SeparatedMembers),
+        EventKind::Rejoining(_) => Some(Limit::SeparatedMembers),
+        EventKind::Trace(Trace::FlushIncomplete { .. }) => Some(Limit::UnknownTail),
+        EventKind::Trace(Trace::OrderedTailDiscarded { .. }) => {
+            Some(super::tails::discard_limit(h, l))
+        }
         _ => None,
     })
 }
@@ -272,9 +276,9 @@ mod tests {
     #[test]
     fn a_full_window_passes_and_one_byte_more_breaks_i3() {
         let mut h = together();
-        push(&mut h, B, What::StateUnread { bytes: 100, window: 100 });
+        push(&mut h, B, EventKind::StateUnread { bytes: 100, window: 100 });
         assert_eq!(check(&h, false), []);
-        push(&mut h, B, What::StateUnread { bytes: 101, window: 100 });
+        push(&mut h, B, EventKind::StateUnread { bytes: 101, window: 100 });
         assert_eq!(names(&check(&h, false)), ["I3"]);
     }
 
@@ -287,10 +291,10 @@ mod tests {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
-        push(&mut h, B, What::FetchesState(OpId(1), Duration::from_secs(1)));
-        push(&mut h, A, What::StateRequested(id(B)));
-        push(&mut h, B, What::StateTaken(state(m).into()));
-        push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Given(id(A), 1)));
+        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
+        push(&mut h, A, EventKind::StateRequested(id(B)));
+        push(&mut h, B, EventKind::StateTaken(state(m).into()));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Given(id(A), 1)));
         happens(&mut h, m);
         phase(&mut h, Phase::AtRest);
         check(&h, false)
@@ -321,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_report_of_a_message_that_the_state_contains_breaks_i2() {
-        let report = What::Trace(Trace::MissingFromState { from: id(A), count: 1 });
+        let report = EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 });
         assert_eq!(names(&given(|m| vec![m], |h, _| push(h, B, report))), ["I2"]);
     }
 
@@ -340,27 +344,27 @@ mod tests {
     #[test]
     fn what_is_neither_in_the_state_nor_delivered_breaks_i2_unless_they_were_apart() {
         assert_eq!(names(&lacks_one(|_| {})), ["I2"]);
-        let unknown = What::Trace(Trace::TailUnknown { of: vec![id(A)] });
+        let unknown = EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] });
         assert!(lacks_one(|h| push(h, B, unknown)).is_empty());
-        assert!(lacks_one(|h| push(h, B, What::Died { power_off: false })).is_empty());
+        assert!(lacks_one(|h| push(h, B, EventKind::Died { power_off: false })).is_empty());
     }
 
     /// B asks for a state for a second, and it ends so long after, if it does.
     fn ends_after(millis: Option<u64>, frozen: bool) -> Vec<Violation> {
         let mut h = together();
-        push(&mut h, B, What::FetchesState(OpId(1), Duration::from_secs(1)));
+        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
         if frozen {
-            push(&mut h, B, What::Frozen(true));
+            push(&mut h, B, EventKind::Frozen(true));
         }
         let began = h.facts.last().map_or(Time::ZERO, |f| f.at);
         if let Some(ms) = millis {
             let at = began + Duration::from_millis(ms);
             if frozen {
-                push_at(&mut h, at, Some(B), What::Frozen(false));
+                push_at(&mut h, at, Some(B), EventKind::Frozen(false));
             }
-            push_at(&mut h, at, Some(B), What::StateFetched(OpId(1), StateEnded::Nobody));
+            push_at(&mut h, at, Some(B), EventKind::StateFetched(OpId(1), StateEnded::Nobody));
         }
-        push_at(&mut h, began + Duration::from_secs(60), Some(A), What::Consumes(None));
+        push_at(&mut h, began + Duration::from_secs(60), Some(A), EventKind::Consumes(None));
         check(&h, false)
     }
 
@@ -376,8 +380,8 @@ mod tests {
     fn a_call_that_ends_without_a_state_though_nothing_is_wrong_breaks_i1() {
         let mut h = together();
         phase(&mut h, Phase::FinalRound);
-        push(&mut h, B, What::FetchesState(OpId(1), Duration::from_secs(1)));
-        push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Nobody));
+        push(&mut h, B, EventKind::FetchesState(OpId(1), Duration::from_secs(1)));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Nobody));
         assert_eq!(names(&check(&h, false)), ["I1"]);
     }
 }

@@ -5,17 +5,17 @@ use super::faults::{Faults, is_within};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, What};
-use rgroups_core::app::{SyncEnd, SyncOutcome};
-use rgroups_core::{Duration, SendResult, SyncLevel, Time, Uuid, View};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId, Phase};
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::{Duration, OpResult, SyncLevel, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A call, whether it ended or not.
 struct Wait {
     message: MessageId,
-    sender: Life,
+    sender: Incarnation,
     level: SyncLevel,
     timeout: Option<Duration>,
     from: usize,
@@ -25,7 +25,7 @@ struct Wait {
 /// A call that ended with an outcome.
 struct Call<'a> {
     message: MessageId,
-    sender: Life,
+    sender: Incarnation,
     level: SyncLevel,
     outcome: &'a SyncOutcome,
     from: usize,
@@ -33,7 +33,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    fn key(&self) -> (MessageId, Life) {
+    fn key(&self) -> (MessageId, Incarnation) {
         (self.message, self.sender)
     }
 }
@@ -64,12 +64,12 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 fn waits(h: &History) -> Vec<Wait> {
     let mut ends = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
-        if let What::Resolved(m, _) = &f.what {
+        if let EventKind::Resolved(m, _) = &f.what {
             ends.entry(*m).or_insert(i);
         }
     }
     let begun = h.facts.iter().enumerate().filter_map(|(from, f)| {
-        let What::Sent(message) = f.what else { return None };
+        let EventKind::Sent(message) = f.what else { return None };
         let sent = h.message(message);
         let (level, timeout) = sent.sync?;
         let ended = ends.get(&message).copied();
@@ -83,10 +83,10 @@ fn calls(h: &History) -> Vec<Call<'_>> {
     let mut calls = Vec::new();
     for (i, f) in h.facts.iter().enumerate() {
         match &f.what {
-            What::Sent(m) => {
+            EventKind::Sent(m) => {
                 began.insert(*m, i);
             }
-            What::Resolved(m, SendResult::Synced(outcome)) => {
+            EventKind::Resolved(m, OpResult::Synced(outcome)) => {
                 let sent = h.message(*m);
                 let (Some(from), Some((level, _))) = (began.get(m), sent.sync) else {
                     continue;
@@ -113,13 +113,13 @@ fn taken(h: &History) -> Progress {
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::Delivered { message, .. } => {
+            EventKind::Delivered { message, .. } => {
                 p.delivered.entry((h.id(life), *message)).or_insert(i);
             }
-            What::Taken(message) => {
+            EventKind::Taken(message) => {
                 p.taken.entry((h.id(life), *message)).or_insert(i);
             }
-            What::StateTaken(state) => {
+            EventKind::StateTaken(state) => {
                 for message in state.iter() {
                     p.delivered.entry((h.id(life), *message)).or_insert(i);
                     p.taken.entry((h.id(life), *message)).or_insert(i);
@@ -135,7 +135,7 @@ fn taken(h: &History) -> Progress {
 fn first_deliveries(h: &History) -> BTreeMap<MessageId, Time> {
     let mut first = BTreeMap::new();
     for f in &h.facts {
-        if let What::Delivered { message, .. } = f.what {
+        if let EventKind::Delivered { message, .. } = f.what {
             first.entry(message).or_insert(f.at);
         }
     }
@@ -180,11 +180,11 @@ fn outlasts_all(
     limits: &Limits<'_>,
 ) -> Option<Violation> {
     let broken = |text: String| Some(violation(h, (wait.message, wait.sender), "H4", text));
-    let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, What::Left { .. }));
+    let left = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, EventKind::Left { .. }));
     if left.is_some_and(|(i, _)| i > wait.from && wait.ended.is_none_or(|e| e > i)) {
         return broken("did not end before its sender had left".into());
     }
-    let leaves = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, What::LeaveAsked));
+    let leaves = h.facts_of(wait.sender).find(|(_, f)| matches!(f.what, EventKind::LeaveAsked));
     let leaves = leaves.map(|(i, _)| i.max(wait.from));
     let since = settled(h, wait, p, arrived).into_iter().chain(leaves).min()?;
     let since = h.facts[since].at;
@@ -222,7 +222,7 @@ fn settled(h: &History, wait: &Wait, p: &Progress, arrived: Option<Time>) -> Opt
 }
 
 /// The view in which a call was made, and those that came after it until then.
-fn views_from(h: &History, of: Life, call: usize, until: Time) -> Vec<(usize, Arc<View>)> {
+fn views_from(h: &History, of: Incarnation, call: usize, until: Time) -> Vec<(usize, Arc<View>)> {
     let mut views = h.views_of(of);
     let before = views.iter().filter(|(i, _)| *i < call).count();
     views.drain(..before.saturating_sub(1));
@@ -327,7 +327,7 @@ fn misnames(h: &History, call: &Call<'_>, views: &[(usize, Arc<View>)]) -> Optio
 
 fn violation(
     h: &History,
-    (message, sender): (MessageId, Life),
+    (message, sender): (MessageId, Incarnation),
     invariant: &'static str,
     why: String,
 ) -> Violation {
@@ -361,16 +361,16 @@ mod tests {
             size: 100,
             sync: Some((SyncLevel::OnDeliver, timeout)),
         });
-        push(h, A, What::Sent(m));
+        push(h, A, EventKind::Sent(m));
         for l in [A, B] {
             deliver(h, l, m);
-            push(h, l, What::Taken(m));
+            push(h, l, EventKind::Taken(m));
         }
         m
     }
 
-    fn end(h: &mut History, m: MessageId, [acknowledged, left, missing]: [&[Life]; 3]) {
-        let ids = |lives: &[Life]| lives.iter().map(|l| id(*l)).collect::<Vec<_>>();
+    fn end(h: &mut History, m: MessageId, [acknowledged, left, missing]: [&[Incarnation]; 3]) {
+        let ids = |lives: &[Incarnation]| lives.iter().map(|l| id(*l)).collect::<Vec<_>>();
         let end = if missing.is_empty() { SyncEnd::Complete } else { SyncEnd::TimedOut };
         let (acknowledged, left, missing) = (ids(acknowledged), ids(left), ids(missing));
         let outcome = SyncOutcome {
@@ -382,10 +382,10 @@ mod tests {
             failed: Vec::new(),
             not_receiving: Vec::new(),
         };
-        push(h, A, What::Resolved(m, SendResult::Synced(outcome)));
+        push(h, A, EventKind::Resolved(m, OpResult::Synced(outcome)));
     }
 
-    fn ended(timeout: Option<Duration>, lists: [&[Life]; 3]) -> Vec<Violation> {
+    fn ended(timeout: Option<Duration>, lists: [&[Incarnation]; 3]) -> Vec<Violation> {
         let mut h = together();
         let m = begin(&mut h, timeout);
         end(&mut h, m, lists);
@@ -410,7 +410,7 @@ mod tests {
         let mut h = together();
         let m = begin(&mut h, Some(Duration::from_millis(1)));
         for _ in 0..20 {
-            push(&mut h, B, What::Slowed(Duration::ZERO));
+            push(&mut h, B, EventKind::Slowed(Duration::ZERO));
         }
         end(&mut h, m, [&[A, B], &[], &[C]]);
         assert_eq!(names(&found(&h)), ["H1"]);
@@ -433,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_joiner_that_is_named_breaks_h3_unless_the_message_left_in_its_view() {
-        const D: Life = Life(3);
+        const D: Incarnation = Incarnation(3);
         for (joins_first, expected) in [(false, ["H3"].as_slice()), (true, &[])] {
             let mut h = together();
             add(&mut h, D, "D");
@@ -467,12 +467,12 @@ mod tests {
     /// A waits, without a time, for C, which dies in the second second; the run lasts a minute.
     fn c_dies(h: &mut History) -> MessageId {
         let m = begin(h, None);
-        push_at(h, at(1), Some(C), What::Died { power_off: false });
+        push_at(h, at(1), Some(C), EventKind::Died { power_off: false });
         m
     }
 
     fn a_minute_later(h: &mut History) -> Vec<&'static str> {
-        push_at(h, at(60), None, What::Network("on".into()));
+        push_at(h, at(60), None, EventKind::Network("on".into()));
         names(&found(h))
     }
 
@@ -487,7 +487,7 @@ mod tests {
     fn a_call_that_ends_with_the_view_without_the_dead_member_is_fine() {
         let mut h = together();
         let m = c_dies(&mut h);
-        push_at(&mut h, at(12), Some(B), What::Consumes(None));
+        push_at(&mut h, at(12), Some(B), EventKind::Consumes(None));
         install(&mut h, A, 4, A, &[A, B]);
         end(&mut h, m, [&[A, B], &[C], &[]]);
         assert!(a_minute_later(&mut h).is_empty());
@@ -504,16 +504,16 @@ mod tests {
     fn the_time_of_h4_begins_when_faults_and_losses_end() {
         use crate::network::Host;
         let mut h = together();
-        push(&mut h, A, What::Split([(Host(0), Host(2))].into()));
+        push(&mut h, A, EventKind::Split([(Host(0), Host(2))].into()));
         h.facts.last_mut().unwrap().life = None;
         c_dies(&mut h);
         assert!(a_minute_later(&mut h).is_empty());
         let mut h = together();
         c_dies(&mut h);
-        push_at(&mut h, at(60), None, What::Phase(Phase::Healed));
+        push_at(&mut h, at(60), None, EventKind::Phase(Phase::Healed));
         let lossy = Conditions { loss: 0.1, ..conditions() };
         assert!(check(&h, &lossy).is_empty());
-        push_at(&mut h, at(90), None, What::Network("on".into()));
+        push_at(&mut h, at(90), None, EventKind::Network("on".into()));
         assert_eq!(names(&check(&h, &lossy)), ["H4"]);
     }
 
@@ -521,11 +521,11 @@ mod tests {
     fn a_call_that_outlives_the_leave_of_its_sender_breaks_h4() {
         let mut h = together();
         begin(&mut h, None);
-        push(&mut h, A, What::Left { confirmed: true });
+        push(&mut h, A, EventKind::Left { confirmed: true });
         assert_eq!(names(&found(&h)), ["H4"]);
         let mut h = together();
         begin(&mut h, None);
-        push(&mut h, A, What::LeaveAsked);
+        push(&mut h, A, EventKind::LeaveAsked);
         assert_eq!(a_minute_later(&mut h), ["H4"]);
     }
 

@@ -9,16 +9,17 @@ use super::faults::Faults;
 use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{Fact, History, MessageId, Phase, What};
-use rgroups_core::{Trace, View, ViewId, tag};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History, MessageId, Phase};
+use rgroups_core::types::capabilities;
+use rgroups_core::{Trace, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// One member's time in a view that another one followed.
 struct Stay {
-    life: Life,
+    life: Incarnation,
     /// The positions at which it installed `view` and `next`.
     span: Range<usize>,
     view: Arc<View>,
@@ -62,13 +63,12 @@ pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
 }
 
 fn is_synchronous(v: &View) -> bool {
-    v.members.iter().all(|m| tag::synchronizes(*m))
+    v.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
 /// The position at which `life` raised `NotSynchronous` for `view`.
-fn event(h: &History, life: Life, view: ViewId) -> Option<usize> {
-    let names_it =
-        |what: &What| matches!(what, What::Trace(Trace::NotSynchronous { view: v }) if *v == view);
+fn event(h: &History, life: Incarnation, view: ViewId) -> Option<usize> {
+    let names_it = |what: &EventKind| matches!(what, EventKind::Trace(Trace::NotSynchronous { view: v }) if *v == view);
     h.facts_of(life).find(|(_, f)| names_it(&f.what)).map(|(i, _)| i)
 }
 
@@ -101,9 +101,9 @@ fn false_event(
         || peers().any(|s| s.delivered.iter().any(earlier));
 
     let at = raised.unwrap_or(stay.span.start).min(stay.span.start);
-    let members: Vec<Life> = view.members.iter().filter_map(|m| h.life_of(*m)).collect();
+    let members: Vec<Incarnation> = view.members.iter().filter_map(|m| h.life_of(*m)).collect();
     let (since, until) = (waited_since(h, life, view.id, *entered, at), h.facts[at].at);
-    let previous_of = |l: Life| {
+    let previous_of = |l: Incarnation| {
         let views = h.views_of(l).into_iter().map(|(_, v)| v.id);
         views.take_while(|id| id.id < view.id.id).last()
     };
@@ -114,8 +114,8 @@ fn false_event(
     };
     let went_elsewhere =
         || members.iter().any(|l| h.views_of(*l).iter().all(|(_, v)| v.id != view.id));
-    let tail_unknown = || {
-        let is_event = |f: &Fact| matches!(f.what, What::Trace(Trace::TailUnknown { .. }));
+    let flush_incomplete = || {
+        let is_event = |f: &Fact| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. }));
         h.facts
             .get(*entered..at)
             .unwrap_or_default()
@@ -125,8 +125,7 @@ fn false_event(
     let timed_out = until >= since + NEARLY_A_SECOND;
     let follows_merge = || views.iter().any(|(i, v)| *i <= stay.span.start && v.is_merge());
     // The traces of a turn are recorded before its views, so the order comes from the traces.
-    let passes =
-        |w: &What| matches!(w, What::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
+    let passes = |w: &EventKind| matches!(w, EventKind::Trace(Trace::ViewPassed { view: v, .. }) if *v == view.id);
     let is_in_turn = |f: &Fact| f.at == h.facts[stay.span.start].at;
     let passed = h.facts_of(life).filter(|(_, f)| passes(&f.what) && is_in_turn(f)).last();
     let installed = passed.map_or(stay.span.start, |(i, _)| i.min(stay.span.start));
@@ -137,7 +136,7 @@ fn false_event(
         Some(Limit::UnsynchronizedView)
     } else if timed_out && went_elsewhere() || came_from_elsewhere() {
         Some(Limit::ConcurrentViews)
-    } else if tail_unknown() {
+    } else if flush_incomplete() {
         Some(Limit::UnknownTail)
     } else {
         None
@@ -151,13 +150,13 @@ fn false_event(
     })
 }
 
-fn delivered_before(h: &History, life: Life, m: MessageId, end: usize) -> bool {
+fn delivered_before(h: &History, life: Incarnation, m: MessageId, end: usize) -> bool {
     let mut before = h.facts_of(life).take_while(|(i, _)| *i < end);
-    before.any(|(_, f)| matches!(f.what, What::Delivered { message, .. } if message == m))
+    before.any(|(_, f)| matches!(f.what, EventKind::Delivered { message, .. } if message == m))
 }
 
 /// The synchronous views that a member was in.
-fn stays(h: &History, life: Life) -> Vec<Stay> {
+fn stays(h: &History, life: Incarnation) -> Vec<Stay> {
     let views = h.views_of(life);
     let mut stays = Vec::new();
     for (n, (start, view)) in views.iter().enumerate().filter(|(_, (_, v))| is_synchronous(v)) {
@@ -165,7 +164,7 @@ fn stays(h: &History, life: Life) -> Vec<Stay> {
         let span = *start..next.map_or(h.facts.len(), |(i, _)| *i);
         let within = h.facts_of(life).filter(|(i, _)| span.contains(i));
         let delivered = within.filter_map(|(_, f)| match f.what {
-            What::Delivered { message, multicast: true, .. } => Some(message),
+            EventKind::Delivered { message, multicast: true, .. } => Some(message),
             _ => None,
         });
         let delivered = delivered.collect();
@@ -179,14 +178,14 @@ fn stays(h: &History, life: Life) -> Vec<Stay> {
 
 /// The view in which each message was handed to the stack.
 pub(super) fn sent_in(h: &History) -> BTreeMap<MessageId, ViewId> {
-    let mut current: BTreeMap<Life, ViewId> = BTreeMap::new();
+    let mut current: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
     let mut sent = BTreeMap::new();
     for f in &h.facts {
         match (&f.what, f.life) {
-            (What::View(v), Some(life)) => {
+            (EventKind::View(v), Some(life)) => {
                 current.insert(life, v.id);
             }
-            (What::Sent(m), Some(life)) => {
+            (EventKind::Sent(m), Some(life)) => {
                 sent.extend(current.get(&life).map(|v| (*m, *v)));
             }
             _ => {}
@@ -207,7 +206,7 @@ fn difference(
     let excuse = |m: &MessageId, lacks: &Stay| {
         let message = h.message(*m);
         let in_a_state = || {
-            let taken = |f: &Fact| matches!(&f.what, What::StateTaken(s) if s.contains(m));
+            let taken = |f: &Fact| matches!(&f.what, EventKind::StateTaken(s) if s.contains(m));
             h.facts_of(lacks.life).any(|(_, f)| taken(f))
         };
         let no_copy = !message.loopback && lacks.life == message.sender;
@@ -236,7 +235,7 @@ fn difference(
         let incomplete_state = transfers.limit(lacks.life, *m, usize::MAX);
         // It was in transit when the member installed an unsynchronized merge with its sender.
         let began_unsynchronized = || {
-            let is_sent = |f: &Fact| matches!(f.what, What::Sent(sent) if sent == *m);
+            let is_sent = |f: &Fact| matches!(f.what, EventKind::Sent(sent) if sent == *m);
             let sent = h.facts_of(message.sender).find(|(_, f)| is_sent(f)).map(|(i, _)| i);
             h.views_of(lacks.life).iter().any(|(i, v)| {
                 sent.is_some_and(|sent| (sent..lacks.span.start).contains(i))
@@ -281,16 +280,16 @@ mod tests {
     use crate::network::Host;
     use rgroups_core::Uuid;
 
-    const A: Life = Life(0);
-    const B: Life = Life(1);
-    const C: Life = Life(2);
+    const A: Incarnation = Incarnation(0);
+    const B: Incarnation = Incarnation(1);
+    const C: Incarnation = Incarnation(2);
 
     /// A, B and C want view synchrony, and are in view 3.
     fn trio() -> History {
         let mut h = History::default();
         for (i, name) in ["A", "B", "C"].into_iter().enumerate() {
-            let caps = tag::TAIL_REPAIR | tag::VIEW_SYNCHRONY;
-            let id = tag::tagged((i as u64 + 1) << 32, 7, caps);
+            let caps = capabilities::TAIL_REPAIR | capabilities::VIEW_SYNCHRONY;
+            let id = capabilities::tagged((i as u64 + 1) << 32, 7, caps);
             h.add_life(Host(i), name.into(), id);
         }
         for n in [2, 3] {
@@ -299,9 +298,9 @@ mod tests {
         h
     }
 
-    fn install(h: &mut History, life: Life, n: u64) {
+    fn install(h: &mut History, life: Incarnation, n: u64) {
         let members: Vec<Uuid> = h.all_lives().map(|l| h.id(l)).collect();
-        push(h, life, What::View(Arc::new(View::new(n, members[0], members))));
+        push(h, life, EventKind::View(Arc::new(View::new(n, members[0], members))));
     }
 
     fn all_install(h: &mut History, n: u64) {
@@ -339,7 +338,7 @@ mod tests {
             let m = send(&mut h, A, None);
             receivers.iter().for_each(|l| deliver(&mut h, *l, m));
             let view = ViewId { id: 4, creator: h.id(A) };
-            push(&mut h, C, What::Trace(Trace::NotSynchronous { view }));
+            push(&mut h, C, EventKind::Trace(Trace::NotSynchronous { view }));
             all_install(&mut h, 4);
             assert_eq!(found(&h), expected);
         }

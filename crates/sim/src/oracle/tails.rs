@@ -1,5 +1,5 @@
 //! C11a: the survivors of a view change have delivered the same last multicasts of the members that
-//! are gone, or raise `TailUnknown`.
+//! are gone, or raise `FlushIncomplete`.
 //!
 //! The event is checked too, as `C11a/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every removal counts as a case, with or without the event, so the
@@ -8,16 +8,17 @@
 use super::faults::{Faults, Kind};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{Fact, History, MessageId, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History, MessageId};
 use crate::network::Host;
-use rgroups_core::{Duration, SendResult, Time, Trace, Uuid, View, ViewId, tag};
+use rgroups_core::types::capabilities;
+use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One member's step from a view to the next.
 struct Passage {
-    life: Life,
+    life: Incarnation,
     from: Arc<View>,
     to: Arc<View>,
     /// The position at which it installed `to`.
@@ -63,7 +64,7 @@ pub(super) fn check_deliveries(h: &History, c: &Conditions) -> Vec<Violation> {
     Run::of(h, c.ordered).disagreements()
 }
 
-/// Checks `TailUnknown` events. Views must be where the stack installed them.
+/// Checks `FlushIncomplete` events. Views must be where the stack installed them.
 pub(super) fn check_events(h: &History, c: &Conditions) -> Vec<Violation> {
     Run::of(h, c.ordered).false_events()
 }
@@ -83,7 +84,7 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn of(h: &'a History, ordered: bool) -> Self {
-        let ours = h.all_lives().filter(|l| tag::is_rgroups(h.id(*l)));
+        let ours = h.all_lives().filter(|l| capabilities::is_rgroups(h.id(*l)));
         let passages = ours.flat_map(|l| passages(h, l)).collect();
         let (sent, transfers) = (sent(h), Transfers::of(h));
         Self { h, passages, sent, transfers, faults: Faults::of(h), cuts: cuts(h), ordered }
@@ -132,7 +133,7 @@ impl<'a> Run<'a> {
             of.any(|m| *m == s || self.ordered && *m == p.from.coordinator())
         };
         let knows = |p: &Passage, q: &Passage| !p.to.is_merge() || p.from.contains(h.id(q.life));
-        let limit = if !tag::share_tails(h.id(p.life), h.id(q.life)) {
+        let limit = if !capabilities::share_tails(h.id(p.life), h.id(q.life)) {
             Some(Limit::NoTailRepair)
         } else if told(p) || told(q) {
             Some(Limit::UnknownTail)
@@ -160,16 +161,16 @@ impl<'a> Run<'a> {
     /// or may have lost the sequencer before it received them.
     fn lagged_behind_sequencer(&self, p: &Passage, s: Uuid) -> bool {
         let (h, sequencer) = (self.h, p.from.coordinator());
-        if !self.ordered || tag::repairs_tails(h.id(p.life)) || s == sequencer {
+        if !self.ordered || capabilities::repairs_tails(h.id(p.life)) || s == sequencer {
             return false;
         }
         let later = || h.facts_of(p.life).filter(|(i, _)| *i >= p.at).map(|(_, f)| &f.what);
-        let same_stream = |what: &&What| match what {
-            What::View(v) => v.coordinator() == sequencer && !v.is_merge(),
+        let same_stream = |what: &&EventKind| match what {
+            EventKind::View(v) => v.coordinator() == sequencer && !v.is_merge(),
             _ => true,
         };
         let caught_up = later().take_while(same_stream).any(|what| match what {
-            What::Delivered { message, multicast: true, .. } => {
+            EventKind::Delivered { message, multicast: true, .. } => {
                 h.message(*message).ordered && self.sent.get(message).is_some_and(|at| *at > p.at)
             }
             _ => false,
@@ -177,12 +178,17 @@ impl<'a> Run<'a> {
         !caught_up || h.facts_of(p.life).any(|(_, f)| discarded_tail(&f.what) == Some(s))
     }
 
-    /// Checks the `TailUnknown` that `life` raised after a view, for an ordered message of `sender`.
-    fn false_discard(&self, life: Life, at: usize, sender: Life) -> Option<Violation> {
+    /// Checks the `FlushIncomplete` that `life` raised after a view, for an ordered message of `sender`.
+    fn false_discard(
+        &self,
+        life: Incarnation,
+        at: usize,
+        sender: Incarnation,
+    ) -> Option<Violation> {
         let h = self.h;
-        let delivered_by = |life: Life| -> BTreeSet<MessageId> {
+        let delivered_by = |life: Incarnation| -> BTreeSet<MessageId> {
             let delivered = h.facts_of(life).filter_map(|(i, f)| match f.what {
-                What::Delivered { message, .. } => Some(message).filter(|_| i < at),
+                EventKind::Delivered { message, .. } => Some(message).filter(|_| i < at),
                 _ => None,
             });
             delivered.collect()
@@ -195,15 +201,18 @@ impl<'a> Run<'a> {
         let holds = h.all_lives().any(|other| delivered_by(other).iter().any(missed));
         // The discarded multicast may be one that is not recorded as a delivery.
         let may_be_hidden = h.facts_of(sender).any(|(_, f)| match &f.what {
-            What::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
-            What::Calls(_) | What::Map(_) | What::Flushes(..) | What::Uses(_) => true,
+            EventKind::Sent(m) => missed(m) || h.message(*m).sync.is_some(),
+            EventKind::Calls(_)
+            | EventKind::Map(_)
+            | EventKind::Flushes(..)
+            | EventKind::Uses(_) => true,
             _ => false,
         });
         tally::violates("C11a/event", holds, may_be_hidden.then(|| discard_limit(h, life))).then(
             || {
                 let (who, sender) = (h.name(life), h.name(sender));
                 let text =
-                    format!("{who} raised TailUnknown for {sender}, but has all its messages");
+                    format!("{who} raised FlushIncomplete for {sender}, but has all its messages");
                 Violation::new("C11a", text)
             },
         )
@@ -226,10 +235,10 @@ impl<'a> Run<'a> {
         &self,
         p: &Passage,
         q: &Passage,
-        sender: Life,
+        sender: Incarnation,
         since: usize,
         addressed_to_both: bool,
-    ) -> Option<(MessageId, Life, Life)> {
+    ) -> Option<(MessageId, Incarnation, Incarnation)> {
         let h = self.h;
         let views = h.views_of(sender);
         let for_both = |at: usize| {
@@ -250,7 +259,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Checks the `TailUnknown` of `p`, or counts whether one about `gone` would be accepted.
+    /// Checks the `FlushIncomplete` of `p`, or counts whether one about `gone` would be accepted.
     fn false_event(
         &self,
         p: &Passage,
@@ -263,13 +272,13 @@ impl<'a> Run<'a> {
         let holds = p.unknown.is_none() || self.deliveries_differ(p, unknown, together);
         tally::violates("C11a/event", holds, self.limit(p, unknown)).then(|| {
             let (who, view) = (h.name(p.life), p.to.id.id);
-            let text = format!("{who} raised TailUnknown before view {view} without a reason");
+            let text = format!("{who} raised FlushIncomplete before view {view} without a reason");
             Violation::new("C11a", text)
         })
     }
 
     /// The members whose multicasts are in the tails that `unknown` names.
-    fn authors(&self, p: &Passage, unknown: &Unknown) -> Vec<Life> {
+    fn authors(&self, p: &Passage, unknown: &Unknown) -> Vec<Incarnation> {
         let sequencer = self.ordered && unknown.of.contains(&p.from.coordinator());
         let authors = if sequencer { &p.from.members[..] } else { &unknown.of[..] };
         authors.iter().filter_map(|m| self.h.life_of(*m)).collect()
@@ -291,9 +300,9 @@ impl<'a> Run<'a> {
     /// The limit under which `p` may raise `unknown` although the survivors delivered the same.
     fn limit(&self, p: &Passage, unknown: &Unknown) -> Option<Limit> {
         let (h, own) = (self.h, self.h.id(p.life));
-        let lives: Vec<Life> = p.survivors().filter_map(|m| h.life_of(m)).collect();
+        let lives: Vec<Incarnation> = p.survivors().filter_map(|m| h.life_of(m)).collect();
         let timed_out = unknown.at >= unknown.since + NEARLY_A_SECOND;
-        if p.survivors().any(|m| !tag::is_rgroups(m)) {
+        if p.survivors().any(|m| !capabilities::is_rgroups(m)) {
             Some(Limit::JavaMembers)
         } else if p.survivors().any(|m| p.to.reunites(own, m)) {
             Some(Limit::TailInMerge)
@@ -314,7 +323,7 @@ impl<'a> Run<'a> {
 
     /// Whether a survivor raised the event for the same member before an earlier view. That
     /// decision stands.
-    fn was_unknown_before(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+    fn was_unknown_before(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
         let earlier = |q: &&Passage| lives.contains(&q.life) && q.to.id.id < p.to.id.id;
         // Who installed the view that `p` comes from has had the member back since.
         let skipped = |q: &&Passage| q.to.id.id > p.from.id.id;
@@ -323,7 +332,7 @@ impl<'a> Run<'a> {
     }
 
     /// Whether a survivor could not report because it was in, or waited for, another view.
-    fn followed_another_view(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+    fn followed_another_view(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
         // No view replaces a merged one (decision 041).
         let still_merging = |q: &Passage| {
             lives.contains(&q.life)
@@ -338,10 +347,10 @@ impl<'a> Run<'a> {
 
     /// The members of a merged view that `p` waited for and never installed, as far as they are in
     /// its next view. It expects their reports too.
-    fn joined_by_skipped_merge(&self, p: &Passage) -> Vec<Life> {
+    fn joined_by_skipped_merge(&self, p: &Passage) -> Vec<Incarnation> {
         let waited_for = |id: ViewId| {
             self.h.facts_of(p.life).take_while(|(i, _)| *i < p.at).any(|(_, f)| {
-                matches!(f.what, What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
+                matches!(f.what, EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == id)
             })
         };
         let is_skipped = |v: &View| v.id.id > p.from.id.id && v.id != p.to.id && waited_for(v.id);
@@ -351,11 +360,11 @@ impl<'a> Run<'a> {
     }
 
     /// Whether the survivors' windows of a removed member may not join up.
-    fn began_elsewhere(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
+    fn began_elsewhere(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
         let h = self.h;
         // The wait may have begun for another view, which this one has replaced.
         let announced = h.facts_of(p.life).find_map(|(_, f)| match f.what {
-            What::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
+            EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) if view == p.to.id => {
                 Some(f.at)
             }
             _ => None,
@@ -367,7 +376,7 @@ impl<'a> Run<'a> {
         };
         // Windows start at different points only if a survivor joined or merged while messages were
         // being lost. Otherwise a repair fails only by a timeout.
-        let started_late = |q: &Life| {
+        let started_late = |q: &Incarnation| {
             let views =
                 h.views_of(*q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
             let start = views.enumerate().filter(|(n, (_, v))| *n == 0 || v.is_merge()).last();
@@ -390,7 +399,7 @@ impl<'a> Run<'a> {
     fn merge_relieved(&self, p: &Passage, unknown: &Unknown) -> bool {
         let sequencer = p.from.coordinator();
         self.ordered
-            && !tag::repairs_tails(self.h.id(p.life))
+            && !capabilities::repairs_tails(self.h.id(p.life))
             && p.to.is_merge()
             && p.to.contains(sequencer)
             && (p.to.coordinator() != sequencer || p.to.reunites(self.h.id(p.life), sequencer))
@@ -400,11 +409,11 @@ impl<'a> Run<'a> {
     /// Whether survivors that keep no copies stopped at different sequence numbers of a removed
     /// member. Those also count multicasts that are not recorded as deliveries, such as fragments
     /// and RPCs.
-    fn positions_differ(&self, p: &Passage, unknown: &Unknown, lives: &[Life]) -> bool {
-        let position = |life: Life, member: Uuid| {
+    fn positions_differ(&self, p: &Passage, unknown: &Unknown, lives: &[Incarnation]) -> bool {
+        let position = |life: Incarnation, member: Uuid| {
             let before = self.h.facts_of(life).take_while(|(_, f)| f.at <= unknown.at);
             let positions = before.filter_map(|(_, f)| match &f.what {
-                What::Trace(Trace::TailPosition { view, of, delivered, ahead })
+                EventKind::Trace(Trace::TailPosition { view, of, delivered, ahead })
                     if *of == member && view.id > p.from.id.id =>
                 {
                     Some((*delivered, ahead))
@@ -421,14 +430,18 @@ impl<'a> Run<'a> {
 }
 
 /// The limit under which `life` discards the ordered messages of a removed member.
-pub(super) fn discard_limit(h: &History, life: Life) -> Limit {
-    if tag::repairs_tails(h.id(life)) { Limit::OrderedInSkippedView } else { Limit::NoTailRepair }
+pub(super) fn discard_limit(h: &History, life: Incarnation) -> Limit {
+    if capabilities::repairs_tails(h.id(life)) {
+        Limit::OrderedInSkippedView
+    } else {
+        Limit::NoTailRepair
+    }
 }
 
 /// The removed member whose ordered message was discarded, if `what` reports that.
-fn discarded_tail(what: &What) -> Option<Uuid> {
+fn discarded_tail(what: &EventKind) -> Option<Uuid> {
     match what {
-        What::Trace(Trace::OrderedTailDiscarded { of }) => Some(*of),
+        EventKind::Trace(Trace::OrderedTailDiscarded { of }) => Some(*of),
         _ => None,
     }
 }
@@ -438,11 +451,11 @@ fn discarded_tail(what: &What) -> Option<Uuid> {
 pub(super) fn was_unreachable(
     h: &History,
     faults: &Faults,
-    members: &[Life],
+    members: &[Incarnation],
     since: Time,
     until: Time,
 ) -> bool {
-    let departed = |l: &Life| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
+    let departed = |l: &Incarnation| h.departure_of(*l).is_some_and(|i| h.facts[i].at <= until);
     let overlaps = |from: Time, to: Time| from <= until && to + AFTERMATH >= since;
     let stopped = faults.spans().iter().any(|s| {
         matches!(s.kind, Kind::Frozen | Kind::Slow)
@@ -459,13 +472,13 @@ pub(super) fn was_unreachable(
 /// facts before `end`; `life` installed its previous view at `entered`.
 pub(super) fn waited_since(
     h: &History,
-    life: Life,
+    life: Incarnation,
     view: ViewId,
     entered: usize,
     end: usize,
 ) -> Time {
     let began = |(n, f): &(usize, &Fact)| match &f.what {
-        What::Trace(Trace::TailRepair { view: pending, step: "frozen" }) => {
+        EventKind::Trace(Trace::TailRepair { view: pending, step: "frozen" }) => {
             *pending == view || f.life == Some(life) && *n > entered
         }
         _ => false,
@@ -476,12 +489,12 @@ pub(super) fn waited_since(
 /// Whether anybody said that it does not know.
 #[must_use]
 pub(crate) fn is_unknown(h: &History) -> bool {
-    h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::TailUnknown { .. })))
+    h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::FlushIncomplete { .. })))
 }
 
 /// Whether the survivor `q` had a view without this member while it waited, or, where the group was
 /// cut, obeyed another coordinator's view instead of the one that this member waited for.
-fn went_with_others(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> bool {
+fn went_with_others(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
     let own = h.id(p.life);
     let member = |host: Host| {
         p.from.members.iter().filter_map(|m| h.life_of(*m)).any(|l| h.lives[l.0].host == host)
@@ -497,7 +510,9 @@ fn went_with_others(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> boo
     // The view that this member waits for may have been announced again, with a higher number.
     let is_rival = |v: ViewId| v.id > p.from.id.id && v.creator != p.to.id.creator;
     let waits_for_rival = h.facts_of(q).any(|(_, f)| {
-        let What::Trace(Trace::TailRepair { view, step: "frozen" }) = f.what else { return false };
+        let EventKind::Trace(Trace::TailRepair { view, step: "frozen" }) = f.what else {
+            return false;
+        };
         q != p.life && f.at <= unknown.at && view.id >= p.to.id.id && is_rival(view) && is_cut(f.at)
     });
     waits_for_rival
@@ -510,7 +525,7 @@ fn went_with_others(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> boo
 
 /// Whether the survivor `q` was still in a view from before a merge that had brought both together: what it
 /// could say of the one who is gone counted from elsewhere.
-fn missed_a_merge(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> bool {
+fn missed_a_merge(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
     let current =
         h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at).last();
     let Some((_, current)) = current else { return false };
@@ -521,7 +536,7 @@ fn missed_a_merge(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> bool 
 
 /// Whether the survivor `q` never had the view that this member comes from, because nobody could tell it:
 /// of who came with that view, and of what was sent in it, it has nothing to say.
-fn was_never_there(h: &History, q: Life, p: &Passage, unknown: &Unknown) -> bool {
+fn was_never_there(h: &History, q: Incarnation, p: &Passage, unknown: &Unknown) -> bool {
     let mut before = h.views_of(q).into_iter().take_while(|(i, _)| h.facts[*i].at <= unknown.at);
     unknown.of.iter().any(|s| p.from.contains(*s)) && before.all(|(_, v)| v.id != p.from.id)
 }
@@ -532,11 +547,11 @@ fn was_unheard(
     h: &History,
     cuts: &[(Time, Time, Host, Host)],
     s: Uuid,
-    survivors: &[Life],
+    survivors: &[Incarnation],
     until: Time,
 ) -> bool {
     let Some(sender) = h.life_of(s) else { return false };
-    let host = |l: Life| h.lives[l.0].host;
+    let host = |l: Incarnation| h.lives[l.0].host;
     let unreached = |at: Time| {
         let hosts = || survivors.iter().map(|q| host(*q));
         // A connection stands still, and nothing can be asked for, if either direction is cut.
@@ -548,20 +563,20 @@ fn was_unheard(
     let mut unreached_sends: BTreeSet<MessageId> = before()
         .filter(|f| f.life == Some(sender) && unreached(f.at))
         .filter_map(|f| match f.what {
-            What::Sent(m) => Some(m),
+            EventKind::Sent(m) => Some(m),
             _ => None,
         })
         .collect();
     let mut multicasts = BTreeSet::new();
     for f in before() {
         // Of a large one only the beginning may have left.
-        if let What::Resolved(m, SendResult::Sent) = f.what
+        if let EventKind::Resolved(m, OpResult::Sent) = f.what
             && h.message(m).to.is_none()
             && h.message(m).reliable
         {
             multicasts.insert(m);
         }
-        if let What::Delivered { message, from, multicast: true } = f.what
+        if let EventKind::Delivered { message, from, multicast: true } = f.what
             && from == s
             && h.message(message).reliable
         {
@@ -578,7 +593,7 @@ fn was_unheard(
 fn cuts(h: &History) -> Vec<(Time, Time, Host, Host)> {
     let mut cuts: Vec<(Time, Time, Host, Host)> = Vec::new();
     for f in &h.facts {
-        let What::Split(ways) = &f.what else { continue };
+        let EventKind::Split(ways) = &f.what else { continue };
         for cut in cuts.iter_mut().filter(|c| c.1 == Time(u64::MAX)) {
             cut.1 = f.at;
         }
@@ -587,10 +602,10 @@ fn cuts(h: &History) -> Vec<(Time, Time, Host, Host)> {
     cuts
 }
 
-fn passages(h: &History, life: Life) -> Vec<Passage> {
+fn passages(h: &History, life: Incarnation) -> Vec<Passage> {
     let views = h.views_of(life);
     let said = h.facts_of(life).filter_map(|(i, f)| match &f.what {
-        What::Trace(Trace::TailUnknown { of }) => Some((i, f.at, of)),
+        EventKind::Trace(Trace::FlushIncomplete { of }) => Some((i, f.at, of)),
         _ => None,
     });
     let said: Vec<(usize, Time, &Vec<Uuid>)> = said.collect();
@@ -610,7 +625,7 @@ fn passages(h: &History, life: Life) -> Vec<Passage> {
 /// Where each message was handed to the stack.
 fn sent(h: &History) -> BTreeMap<MessageId, usize> {
     let sent = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
-        What::Sent(m) => Some((m, i)),
+        EventKind::Sent(m) => Some((m, i)),
         _ => None,
     });
     sent.collect()
@@ -618,7 +633,7 @@ fn sent(h: &History) -> BTreeMap<MessageId, usize> {
 
 /// From where on `p` must have what `s` sent: since both were in a view of `s` and the last merge
 /// that `s` took part in. `None` if that cannot be told: `s` never installed such a view.
-fn start(h: &History, p: &Passage, s: Life) -> Option<usize> {
+fn start(h: &History, p: &Passage, s: Incarnation) -> Option<usize> {
     let me = h.id(p.life);
     let of_s = h.views_of(s);
     let joined = of_s.iter().find(|(i, v)| v.contains(me) && *i < p.at).map(|(i, _)| *i)?;
@@ -639,7 +654,7 @@ fn delivered(h: &History, p: &Passage, s: Uuid) -> BTreeSet<MessageId> {
     h.facts_of(p.life)
         .take_while(|(i, _)| *i < p.at)
         .filter_map(|(_, f)| match f.what {
-            What::Delivered { message, from, multicast: true } if from == s => {
+            EventKind::Delivered { message, from, multicast: true } if from == s => {
                 Some(message).filter(|m| h.message(*m).reliable)
             }
             _ => None,
@@ -664,11 +679,11 @@ mod tests {
             deliver(&mut h, C, m);
         }
         if frozen {
-            push(&mut h, C, What::Frozen(true));
-            push(&mut h, C, What::Frozen(false));
+            push(&mut h, C, EventKind::Frozen(true));
+            push(&mut h, C, EventKind::Frozen(false));
         }
         if unknown {
-            push(&mut h, C, What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            push(&mut h, C, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         }
         for l in [B, C] {
             install(&mut h, l, 9, B, &[B, C]);
@@ -687,9 +702,9 @@ mod tests {
     }
 
     /// A sends one message in a view of A and `others`, is gone, and B has the message.
-    fn sent_in_a_view_of_a_and(others: &[Life]) -> Vec<Violation> {
+    fn sent_in_a_view_of_a_and(others: &[Incarnation]) -> Vec<Violation> {
         let mut h = together();
-        let members: Vec<Life> = core::iter::once(A).chain(others.iter().copied()).collect();
+        let members: Vec<Incarnation> = core::iter::once(A).chain(others.iter().copied()).collect();
         install(&mut h, A, 8, A, &members);
         let m = send(&mut h, A, None);
         deliver(&mut h, B, m);
@@ -712,7 +727,7 @@ mod tests {
 
     fn wait_for_view(h: &mut History, since: Time) {
         let frozen = Trace::TailRepair { view: view(9, B, &[B, C]).id, step: "frozen" };
-        push_at(h, since, Some(B), What::Trace(frozen));
+        push_at(h, since, Some(B), EventKind::Trace(frozen));
     }
 
     #[test]
@@ -734,7 +749,7 @@ mod tests {
         let later = later + NEARLY_A_SECOND;
         for l in [B, C] {
             let of = vec![id(A)];
-            push_at(&mut h, later, Some(l), What::Trace(Trace::TailUnknown { of }));
+            push_at(&mut h, later, Some(l), EventKind::Trace(Trace::FlushIncomplete { of }));
             install(&mut h, l, 9, B, &[B, C]);
         }
         check(&h)
@@ -748,12 +763,12 @@ mod tests {
     #[test]
     fn only_who_had_to_be_asked_is_a_reason_not_to_know() {
         let cut = |a: usize, b: usize| {
-            move |h: &mut History| push(h, A, What::Split([(Host(a), Host(b))].into()))
+            move |h: &mut History| push(h, A, EventKind::Split([(Host(a), Host(b))].into()))
         };
         assert!(nobody_knows(cut(1, 2)).is_empty());
         assert_eq!(nobody_knows(cut(0, 2)).len(), 2, "A is the one who is gone");
-        assert!(nobody_knows(|h| push(h, C, What::Frozen(true))).is_empty());
-        assert_eq!(nobody_knows(|h| push(h, A, What::Frozen(true))).len(), 2);
+        assert!(nobody_knows(|h| push(h, C, EventKind::Frozen(true))).is_empty());
+        assert_eq!(nobody_knows(|h| push(h, A, EventKind::Frozen(true))).len(), 2);
     }
 
     #[test]
@@ -761,7 +776,7 @@ mod tests {
         let rival = |cut: bool| {
             nobody_knows(move |h| {
                 if cut {
-                    push(h, A, What::Split([(Host(0), Host(1))].into()));
+                    push(h, A, EventKind::Split([(Host(0), Host(1))].into()));
                 }
                 install(h, C, 9, C, &[C, B]);
             })
@@ -777,7 +792,7 @@ mod tests {
                 let parts = [view(3, A, &[A, B]), view(3, C, &[C])];
                 let v = rgroups_core::View { subgroups: parts.into(), ..view(5, A, &[A, B, C]) };
                 for l in if c_too { vec![A, B, C] } else { vec![A, B] } {
-                    push(h, l, What::View(Arc::new(v.clone())));
+                    push(h, l, EventKind::View(Arc::new(v.clone())));
                 }
             })
         };
@@ -801,13 +816,22 @@ mod tests {
     fn a_rival_view_made_during_a_cut_is_a_reason_after_it_too() {
         let waits_later = |cut: bool| {
             let mut h = together();
-            push(&mut h, A, What::Split(if cut { [(Host(0), Host(1))].into() } else { [].into() }));
+            push(
+                &mut h,
+                A,
+                EventKind::Split(if cut { [(Host(0), Host(1))].into() } else { [].into() }),
+            );
             install(&mut h, C, 9, C, &[C, B]);
-            push(&mut h, A, What::Split([].into()));
+            push(&mut h, A, EventKind::Split([].into()));
             let later = now(&h) + LONGEST_WAIT;
             wait_for_view(&mut h, later);
             let later = later + NEARLY_A_SECOND;
-            push_at(&mut h, later, Some(B), What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            push_at(
+                &mut h,
+                later,
+                Some(B),
+                EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }),
+            );
             install(&mut h, B, 9, B, &[B, C]);
             check(&h).len()
         };
@@ -816,12 +840,12 @@ mod tests {
 
     #[test]
     fn what_a_survivor_could_not_hear_and_no_other_one_has_is_a_reason_not_to_know() {
-        let unheard = |to: usize, had_by: Option<Life>| {
+        let unheard = |to: usize, had_by: Option<Incarnation>| {
             nobody_knows(move |h| {
-                push(h, A, What::Split([(Host(0), Host(to))].into()));
+                push(h, A, EventKind::Split([(Host(0), Host(to))].into()));
                 let m = send(h, A, None);
                 deliver(h, A, m);
-                push(h, A, What::Split([].into()));
+                push(h, A, EventKind::Split([].into()));
                 if let Some(l) = had_by {
                     deliver(h, l, m);
                 }
@@ -835,9 +859,9 @@ mod tests {
     #[test]
     fn what_was_over_when_the_view_came_is_no_reason_not_to_know() {
         let found = nobody_knows(|h| {
-            push(h, C, What::Frozen(true));
-            push(h, C, What::Frozen(false));
-            push(h, C, What::Consumes(None));
+            push(h, C, EventKind::Frozen(true));
+            push(h, C, EventKind::Frozen(false));
+            push(h, C, EventKind::Consumes(None));
         });
         assert_eq!(names(&found), ["C11a"]);
     }
@@ -849,9 +873,9 @@ mod tests {
             let view = view(9, B, &[B, C]).id;
             for (life, (delivered, ahead)) in [(B, (5, Vec::new())), (C, of_c)] {
                 let position = Trace::TailPosition { view, of: id(A), delivered, ahead };
-                push(&mut h, life, What::Trace(position));
+                push(&mut h, life, EventKind::Trace(position));
             }
-            push(&mut h, B, What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            push(&mut h, B, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
             [B, C].into_iter().for_each(|l| install(&mut h, l, 9, B, &[B, C]));
             check(&h).len()
         };
@@ -862,14 +886,14 @@ mod tests {
     fn a_survivor_must_report_the_ordered_tail_that_it_discards_and_no_other() {
         let violations = |discards: bool, reports: bool| {
             let mut h = History::default();
-            let ids = [1, 2, 3].map(|n| tag::tagged(n << 32, 7, 0));
+            let ids = [1, 2, 3].map(|n| capabilities::tagged(n << 32, 7, 0));
             for (i, id) in ids.into_iter().enumerate() {
                 h.add_life(Host(i), format!("M{i}"), id);
             }
-            let install = |h: &mut History, number, lives: &[Life]| {
+            let install = |h: &mut History, number, lives: &[Incarnation]| {
                 let members: Vec<Uuid> = lives.iter().map(|l| ids[l.0]).collect();
                 let view = Arc::new(View::new(number, ids[0], members));
-                lives.iter().for_each(|l| push(h, *l, What::View(Arc::clone(&view))));
+                lives.iter().for_each(|l| push(h, *l, EventKind::View(Arc::clone(&view))));
             };
             install(&mut h, 3, &[A, B, C]);
             let tail = send(&mut h, B, None);
@@ -879,7 +903,7 @@ mod tests {
             }
             install(&mut h, 4, &[A, C]);
             if reports {
-                push(&mut h, C, What::Trace(Trace::OrderedTailDiscarded { of: ids[1] }));
+                push(&mut h, C, EventKind::Trace(Trace::OrderedTailDiscarded { of: ids[1] }));
             }
             let next = send(&mut h, A, None);
             deliver(&mut h, C, next);
@@ -893,19 +917,19 @@ mod tests {
     #[test]
     fn who_did_not_know_an_earlier_view_does_not_know_the_next_one() {
         let unknown = |h: &mut History, l| {
-            push(h, l, What::Trace(Trace::TailUnknown { of: vec![id(A)] }));
+            push(h, l, EventKind::Trace(Trace::FlushIncomplete { of: vec![id(A)] }));
         };
         let mut h = together();
-        push(&mut h, C, What::Frozen(true));
+        push(&mut h, C, EventKind::Frozen(true));
         let frozen = Trace::TailRepair { view: view(8, B, &[B, C]).id, step: "frozen" };
-        push(&mut h, B, What::Trace(frozen));
+        push(&mut h, B, EventKind::Trace(frozen));
         let timeout = now(&h) + NEARLY_A_SECOND;
-        push_at(&mut h, timeout, Some(B), What::Consumes(None));
+        push_at(&mut h, timeout, Some(B), EventKind::Consumes(None));
         unknown(&mut h, B);
         install(&mut h, B, 8, B, &[B, C]);
-        push(&mut h, C, What::Frozen(false));
+        push(&mut h, C, EventKind::Frozen(false));
         let later = now(&h) + AFTERMATH * 2;
-        push_at(&mut h, later, Some(C), What::Consumes(None));
+        push_at(&mut h, later, Some(C), EventKind::Consumes(None));
         unknown(&mut h, C);
         install(&mut h, C, 9, B, &[B, C]);
         assert!(check(&h).is_empty());

@@ -5,8 +5,8 @@ use super::bounds::Bounds;
 use super::faults::{Faults, Kind, Span, by, is_within, position_after};
 use super::roles::role_at;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
 use crate::transcript;
 use rgroups_core::{Duration, Time, Uuid, View};
 use std::collections::BTreeSet;
@@ -90,7 +90,7 @@ fn joins(h: &History, faults: &Faults, c: &Conditions, bounds: &Bounds) -> Vec<V
 }
 
 /// Whether somebody leads a group from before `from` until after `to`.
-fn is_led(h: &History, joiner: Life, from: Time, to: Time) -> bool {
+fn is_led(h: &History, joiner: Incarnation, from: Time, to: Time) -> bool {
     let position = position_after(h, from);
     h.all_lives().filter(|l| *l != joiner).any(|l| {
         role_at(h, l, position) == Some("coordinator")
@@ -104,7 +104,7 @@ fn cold_start(h: &History, faults: &Faults, bounds: &Bounds) -> Vec<Violation> {
     const MOMENT: Duration = Duration::from_secs(1);
     let all = starts(h);
     let Some((_, first)) = all.iter().min_by_key(|(_, at)| *at) else { return Vec::new() };
-    let together: Vec<(Life, Time)> =
+    let together: Vec<(Incarnation, Time)> =
         all.iter().copied().filter(|(_, at)| at.since(*first) <= MOMENT).collect();
     let last = together.iter().map(|(_, at)| *at).max().unwrap_or(*first);
     let deadline = last + bounds.merge();
@@ -129,22 +129,22 @@ fn earlier(at: Time, by: Duration) -> Time {
     Time(at.0.saturating_sub(by.as_nanos() as u64))
 }
 
-fn starts(h: &History) -> Vec<(Life, Time)> {
-    let started = h.facts.iter().filter(|f| matches!(f.what, What::Started));
+fn starts(h: &History) -> Vec<(Incarnation, Time)> {
+    let started = h.facts.iter().filter(|f| matches!(f.what, EventKind::Started));
     started.filter_map(|f| Some((f.life?, f.at))).collect()
 }
 
-fn leaves_before(h: &History, life: Life, at: Time) -> bool {
+fn leaves_before(h: &History, life: Incarnation, at: Time) -> bool {
     h.departure_of(life).is_some_and(|i| h.facts[i].at <= at)
 }
 
 /// Who started before `from` and goes on until after `to`.
-fn survivors(h: &History, from: Time, to: Time, except: Life) -> Vec<Life> {
+fn survivors(h: &History, from: Time, to: Time, except: Incarnation) -> Vec<Incarnation> {
     let all = starts(h).into_iter().filter(|(l, at)| *l != except && *at < from);
     all.map(|(l, _)| l).filter(|l| !leaves_before(h, *l, to)).collect()
 }
 
-pub(super) fn view_at(h: &History, life: Life, at: Time) -> Option<Arc<View>> {
+pub(super) fn view_at(h: &History, life: Incarnation, at: Time) -> Option<Arc<View>> {
     let views = h.views_of(life);
     views.into_iter().rev().find(|(i, _)| h.facts[*i].at <= at).map(|(_, v)| v)
 }
@@ -165,13 +165,13 @@ mod tests {
 
     /// Nothing more happens until then.
     fn until(h: &mut History, seconds: u64) {
-        push_at(h, at(seconds), None, What::Network("on".into()));
+        push_at(h, at(seconds), None, EventKind::Network("on".into()));
     }
 
     #[test]
     fn a_dead_member_that_stays_in_a_view_breaks_a13() {
         let mut h = together();
-        push_at(&mut h, at(1), Some(C), What::Died { power_off: true });
+        push_at(&mut h, at(1), Some(C), EventKind::Died { power_off: true });
         install(&mut h, A, 4, A, &[A, B]);
         until(&mut h, 90);
         let violations = check(&h, &conditions());
@@ -182,12 +182,12 @@ mod tests {
     #[test]
     fn a_frozen_member_that_stays_in_a_view_breaks_a13_and_a_short_freeze_does_not() {
         let mut h = together();
-        push_at(&mut h, at(1), Some(C), What::Frozen(true));
+        push_at(&mut h, at(1), Some(C), EventKind::Frozen(true));
         until(&mut h, 90);
         assert_eq!(found(&h), ["A13"]);
         let mut h = together();
-        push_at(&mut h, at(1), Some(C), What::Frozen(true));
-        push_at(&mut h, at(5), Some(C), What::Frozen(false));
+        push_at(&mut h, at(1), Some(C), EventKind::Frozen(true));
+        push_at(&mut h, at(5), Some(C), EventKind::Frozen(false));
         until(&mut h, 90);
         assert!(found(&h).is_empty());
     }
@@ -196,8 +196,8 @@ mod tests {
         let mut h = History::default();
         add(&mut h, A, "A");
         install(&mut h, A, 1, A, &[A]);
-        push(&mut h, A, What::Trace(Trace::Membership { state: "coordinator" }));
-        push_at(&mut h, at(40), None, What::Network("on".into()));
+        push(&mut h, A, EventKind::Trace(Trace::Membership { state: "coordinator" }));
+        push_at(&mut h, at(40), None, EventKind::Network("on".into()));
         h
     }
 

@@ -6,8 +6,8 @@
 
 use super::Limit;
 use crate::cluster::StateEnded;
-use crate::connections::Life;
-use crate::history::{Fact, History, MessageId, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History, MessageId};
 use rgroups_core::{OpId, Trace, Uuid, View, ViewId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,35 +18,35 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Transfers {
     /// From each request to its end, or to `usize::MAX`.
-    fetches: Vec<(Life, Range<usize>)>,
+    fetches: Vec<(Incarnation, Range<usize>)>,
     /// The first state of a member that contained a message.
-    covered: BTreeMap<(Life, MessageId), usize>,
+    covered: BTreeMap<(Incarnation, MessageId), usize>,
     /// Where a member reported the loss of a message that the provider of its state had missed.
-    missed: BTreeMap<(Life, MessageId), usize>,
+    missed: BTreeMap<(Incarnation, MessageId), usize>,
     /// Where a member reported that its state lacks messages of a sender.
-    reports: Vec<(Life, Uuid, usize)>,
+    reports: Vec<(Incarnation, Uuid, usize)>,
 }
 
 impl Transfers {
     pub(super) fn of(h: &History) -> Self {
         let reports = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
-            What::Trace(Trace::MissingFromState { from, .. }) => Some((f.life?, from, i)),
+            EventKind::Trace(Trace::MissingFromState { from, .. }) => Some((f.life?, from, i)),
             _ => None,
         });
         let mut transfers = Self { reports: reports.collect(), ..Self::default() };
-        let mut open: BTreeMap<(Life, OpId), usize> = BTreeMap::new();
+        let mut open: BTreeMap<(Incarnation, OpId), usize> = BTreeMap::new();
         let mut state: &[MessageId] = &[];
         for (i, f) in h.facts.iter().enumerate() {
             let Some(life) = f.life else { continue };
             match &f.what {
-                What::FetchesState(op, _) => drop(open.insert((life, *op), i)),
-                What::StateTaken(contents) => {
+                EventKind::FetchesState(op, _) => drop(open.insert((life, *op), i)),
+                EventKind::StateTaken(contents) => {
                     state = contents;
                     for m in state {
                         transfers.covered.entry((life, *m)).or_insert(i);
                     }
                 }
-                What::StateFetched(op, end) => {
+                EventKind::StateFetched(op, end) => {
                     let began = open.remove(&(life, *op)).unwrap_or(i);
                     transfers.fetches.push((life, began..i));
                     if let StateEnded::Given(provider, _) = end
@@ -70,52 +70,57 @@ impl Transfers {
     }
 
     /// Where `life` first took a state that contains `m`.
-    pub(super) fn covered_at(&self, life: Life, m: MessageId) -> Option<usize> {
+    pub(super) fn covered_at(&self, life: Incarnation, m: MessageId) -> Option<usize> {
         self.covered.get(&(life, m)).copied()
     }
 
     /// Whether `life` took a state that contains `m` before position `end`.
-    pub(super) fn covers(&self, life: Life, m: MessageId, end: usize) -> bool {
+    pub(super) fn covers(&self, life: Incarnation, m: MessageId, end: usize) -> bool {
         self.covered_at(life, m).is_some_and(|at| at < end)
     }
 
     /// Where `life` first reported, after position `start`, that its state lacks messages of `sender`.
-    pub(super) fn report(&self, life: Life, sender: Uuid, start: usize) -> Option<usize> {
+    pub(super) fn report(&self, life: Incarnation, sender: Uuid, start: usize) -> Option<usize> {
         let mut reports = self.reports.iter();
         reports.find(|(l, from, at)| (*l, *from) == (life, sender) && *at > start).map(|r| r.2)
     }
 
     /// Where the application of `life` saw a multicast that [`in_stack_order`] has put at `position`:
     /// if it was held back, only after the state.
-    pub(super) fn seen_at(&self, life: Life, position: usize) -> usize {
+    pub(super) fn seen_at(&self, life: Incarnation, position: usize) -> usize {
         self.fetches_of(life).find(|f| f.contains(&position)).map_or(position, |f| f.end)
     }
 
     /// The limit that applies if `life` took the state of a provider that missed `m`, and reported
     /// a loss before `end`.
-    pub(super) fn limit(&self, life: Life, m: MessageId, end: usize) -> Option<Limit> {
+    pub(super) fn limit(&self, life: Incarnation, m: MessageId, end: usize) -> Option<Limit> {
         self.missed.get(&(life, m)).filter(|at| **at < end).map(|_| Limit::IncompleteProvider)
     }
 
     /// Whether a state ever took the place of `m` at `life`: it contains `m`, or the loss was reported.
-    pub(super) fn replaces(&self, life: Life, m: MessageId) -> bool {
+    pub(super) fn replaces(&self, life: Incarnation, m: MessageId) -> bool {
         self.covered.contains_key(&(life, m)) || self.missed.contains_key(&(life, m))
     }
 
     /// The intervals in which `life` waited for a state.
-    pub(super) fn fetches_of(&self, life: Life) -> impl Iterator<Item = &Range<usize>> {
+    pub(super) fn fetches_of(&self, life: Incarnation) -> impl Iterator<Item = &Range<usize>> {
         self.fetches.iter().filter(move |(l, _)| *l == life).map(|(_, during)| during)
     }
 
     /// Whether `life` was waiting for a state at some position in `during`.
-    pub(super) fn is_fetching(&self, life: Life, during: Range<usize>) -> bool {
+    pub(super) fn is_fetching(&self, life: Incarnation, during: Range<usize>) -> bool {
         self.fetches_of(life).any(|f| f.start < during.end && during.start < f.end)
     }
 }
 
 /// Where `provider` was last asked for its state by `requester` during a transfer.
-fn cut(h: &History, requester: Life, provider: Life, transfer: Range<usize>) -> usize {
-    let asked = |f: &Fact| matches!(f.what, What::StateRequested(by) if by == h.id(requester));
+fn cut(
+    h: &History,
+    requester: Incarnation,
+    provider: Incarnation,
+    transfer: Range<usize>,
+) -> usize {
+    let asked = |f: &Fact| matches!(f.what, EventKind::StateRequested(by) if by == h.id(requester));
     let last =
         transfer.clone().rfind(|i| h.facts[*i].life == Some(provider) && asked(&h.facts[*i]));
     last.unwrap_or(transfer.start)
@@ -125,17 +130,17 @@ fn cut(h: &History, requester: Life, provider: Life, transfer: Range<usize>) -> 
 /// not deliver after the cut either.
 fn missed_by(
     h: &History,
-    provider: Life,
+    provider: Incarnation,
     state: &[MessageId],
     transfer: Range<usize>,
 ) -> Vec<MessageId> {
     let later = h.facts[transfer.start..].iter().filter_map(|f| match f.what {
-        What::Delivered { message, .. } if f.life == Some(provider) => Some(message),
+        EventKind::Delivered { message, .. } if f.life == Some(provider) => Some(message),
         _ => None,
     });
     let has: BTreeSet<MessageId> = later.chain(state.iter().copied()).collect();
     let sent = h.facts[..transfer.end].iter().filter_map(|f| match f.what {
-        What::Sent(m) if h.message(m).to.is_none() => Some(m),
+        EventKind::Sent(m) if h.message(m).to.is_none() => Some(m),
         _ => None,
     });
     sent.filter(|m| !has.contains(m)).collect()
@@ -153,23 +158,25 @@ pub(super) enum Views {
 /// The history with each held-back view moved to where the stack installed it. The multicasts that
 /// were held back in front of a view move with it, so their order relative to views is unchanged.
 pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
-    if !h.facts.iter().any(|f| matches!(f.what, What::FetchesState(..))) {
+    if !h.facts.iter().any(|f| matches!(f.what, EventKind::FetchesState(..))) {
         return Cow::Borrowed(h);
     }
     // Where each fact goes: directly after the fact at this position.
     let mut places: Vec<usize> = (0..h.facts.len()).collect();
     let mut known: BTreeMap<ViewId, &Arc<View>> = BTreeMap::new();
-    let mut installed: BTreeMap<(Life, ViewId), usize> = BTreeMap::new();
-    let mut multicasts: BTreeMap<Life, Vec<usize>> = BTreeMap::new();
+    let mut installed: BTreeMap<(Incarnation, ViewId), usize> = BTreeMap::new();
+    let mut multicasts: BTreeMap<Incarnation, Vec<usize>> = BTreeMap::new();
     for (i, f) in h.facts.iter().enumerate() {
         let Some(life) = f.life else { continue };
         match &f.what {
-            What::Trace(Trace::ViewPassed { view, .. }) => {
+            EventKind::Trace(Trace::ViewPassed { view, .. }) => {
                 installed.entry((life, *view)).or_insert_with(|| end_of_turn(h, i));
             }
-            What::Trace(Trace::ViewHeld(view)) => drop(known.insert(view.id, view)),
-            What::Delivered { multicast: true, .. } => multicasts.entry(life).or_default().push(i),
-            What::View(view) => {
+            EventKind::Trace(Trace::ViewHeld(view)) => drop(known.insert(view.id, view)),
+            EventKind::Delivered { multicast: true, .. } => {
+                multicasts.entry(life).or_default().push(i)
+            }
+            EventKind::View(view) => {
                 known.insert(view.id, view);
                 let before = multicasts.remove(&life).unwrap_or_default();
                 let Some(at) = installed.remove(&(life, view.id)) else { continue };
@@ -181,7 +188,7 @@ pub(super) fn in_stack_order(h: &History, views: Views) -> Cow<'_, History> {
     let mut facts: Vec<(usize, Fact)> = places.into_iter().zip(h.facts.iter().cloned()).collect();
     for ((life, id), at) in installed.into_iter().filter(|_| views == Views::Installed) {
         let Some(view) = known.get(&id) else { continue };
-        let what = What::View(Arc::clone(view));
+        let what = EventKind::View(Arc::clone(view));
         facts.push((at, Fact { at: h.facts[at].at, life: Some(life), what }));
     }
     facts.sort_by_key(|(place, _)| *place);
@@ -208,15 +215,15 @@ mod tests {
         let mut h = together();
         let m = send(&mut h, A, None);
         deliver(&mut h, A, m);
-        push(&mut h, B, What::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
-        push(&mut h, B, What::StateTaken(in_state.then_some(m).into_iter().collect()));
-        push(&mut h, B, What::StateFetched(OpId(1), StateEnded::Given(id(C), 0)));
+        push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
+        push(&mut h, B, EventKind::StateTaken(in_state.then_some(m).into_iter().collect()));
+        push(&mut h, B, EventKind::StateFetched(OpId(1), StateEnded::Given(id(C), 0)));
         if reported {
-            push(&mut h, B, What::Trace(Trace::MissingFromState { from: id(A), count: 1 }));
+            push(&mut h, B, EventKind::Trace(Trace::MissingFromState { from: id(A), count: 1 }));
         }
         match provider_delivers {
             true => deliver(&mut h, C, m),
-            false => push(&mut h, C, What::Died { power_off: false }),
+            false => push(&mut h, C, EventKind::Died { power_off: false }),
         }
         phase(&mut h, crate::history::Phase::AtRest);
         names(&super::super::delivery::check(&h, &conditions()))
@@ -238,10 +245,10 @@ mod tests {
     #[test]
     fn a_held_back_view_moves_to_its_installation_with_the_multicasts_before_it() {
         let mut h = together();
-        push(&mut h, B, What::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
+        push(&mut h, B, EventKind::FetchesState(OpId(1), rgroups_core::Duration::from_secs(9)));
         let (before, after) = (send(&mut h, C, None), send(&mut h, A, None));
         let next = view(4, A, &[A, B]).id;
-        push(&mut h, B, What::Trace(Trace::ViewPassed { layer: 0, view: next }));
+        push(&mut h, B, EventKind::Trace(Trace::ViewPassed { layer: 0, view: next }));
         install(&mut h, A, 4, A, &[A, B]);
         let stack_time = h.facts[h.facts.len() - 2].at;
         let views = |h: &History, which| in_stack_order(h, which).views_of(B).len();

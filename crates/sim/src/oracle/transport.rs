@@ -2,7 +2,7 @@
 
 use super::faults::by;
 use super::{Violation, tally};
-use crate::history::{Fact, History, What};
+use crate::history::{EventKind, Fact, History};
 
 /// Checks M3 and M4 in what was sampled at rest.
 #[must_use]
@@ -12,12 +12,12 @@ pub fn check(h: &History) -> Vec<Violation> {
 
 fn judge(h: &History, f: &Fact) -> Option<Violation> {
     match &f.what {
-        What::ConnectedTo(peers) => {
+        EventKind::ConnectedTo(peers) => {
             tally::checked("M3", peers.len());
             let (_, twice) = peers.iter().enumerate().find(|(i, p)| peers[..*i].contains(p))?;
             Some(by(h, "M3", f.life?, &format!("has two connections to {}", h.name(*twice))))
         }
-        What::Knows(peers) => {
+        EventKind::Knows(peers) => {
             tally::checked("M4", peers.len());
             let stranger = peers.iter().find(|m| h.life_of(**m).is_none())?;
             Some(by(h, "M4", f.life?, &format!("remembers {stranger}, who is not of this cluster")))
@@ -30,23 +30,23 @@ fn judge(h: &History, f: &Fact) -> Option<Violation> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use crate::connections::Life;
+    use crate::connections::Incarnation;
 
     #[test]
     fn a_second_connection_to_a_member_breaks_m3() {
         let mut h = together();
-        push(&mut h, A, What::ConnectedTo(vec![B, C]));
+        push(&mut h, A, EventKind::ConnectedTo(vec![B, C]));
         assert_eq!(check(&h), []);
-        push(&mut h, A, What::ConnectedTo(vec![B, C, B]));
+        push(&mut h, A, EventKind::ConnectedTo(vec![B, C, B]));
         assert_eq!(names(&check(&h)), ["M3"]);
     }
 
     #[test]
     fn an_address_of_another_cluster_breaks_m4() {
         let mut h = together();
-        push(&mut h, A, What::Knows(vec![id(B)]));
+        push(&mut h, A, EventKind::Knows(vec![id(B)]));
         assert_eq!(check(&h), []);
-        push(&mut h, A, What::Knows(vec![id(B), id(Life(9))]));
+        push(&mut h, A, EventKind::Knows(vec![id(B), id(Incarnation(9))]));
         assert_eq!(names(&check(&h)), ["M4"]);
     }
 }

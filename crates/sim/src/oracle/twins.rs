@@ -3,9 +3,9 @@
 
 use super::transfers::Transfers;
 use super::{Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
-use rgroups_core::SendResult;
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::OpResult;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// O1: the hashes of the transcripts of the same seed, run twice.
@@ -27,7 +27,7 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
     let comparable = [one, other].map(comparable);
     // The cut of a state falls elsewhere in each run, so it covers different messages.
     let transfers = [one, other].map(Transfers::of);
-    let wanted = |to: Life, m: MessageId| {
+    let wanted = |to: Incarnation, m: MessageId| {
         let counts =
             |run: usize, m| comparable[run].contains(&m) && !transfers[run].replaces(to, m);
         (counts(0, m) && counts(1, *in_other.get(&m)?)).then_some(m)
@@ -54,12 +54,12 @@ pub fn same_deliveries(one: &History, other: &History) -> Vec<Violation> {
 }
 
 /// Receiver, sender, and whether to all.
-type Pair = (Life, Life, bool);
+type Pair = (Incarnation, Incarnation, bool);
 
 /// The id in `other` of each message of `one`. A process that has left skips its remaining sends,
 /// which shifts all later ids, so messages are matched from the end of each sender's list.
 fn counterparts(one: &History, other: &History) -> BTreeMap<MessageId, MessageId> {
-    let latest_first = |h: &History, life: Life| -> Vec<MessageId> {
+    let latest_first = |h: &History, life: Incarnation| -> Vec<MessageId> {
         let ids = (0..h.messages.len()).rev().map(|i| MessageId(i as _));
         ids.filter(|m| h.message(*m).sender == life).collect()
     };
@@ -70,11 +70,11 @@ fn counterparts(one: &History, other: &History) -> BTreeMap<MessageId, MessageId
 /// The deliveries of each pair. `wanted` selects them and translates their ids.
 fn sequences(
     h: &History,
-    wanted: impl Fn(Life, MessageId) -> Option<MessageId>,
+    wanted: impl Fn(Incarnation, MessageId) -> Option<MessageId>,
 ) -> BTreeMap<Pair, Vec<MessageId>> {
     let mut found: BTreeMap<Pair, Vec<MessageId>> = BTreeMap::new();
     for f in &h.facts {
-        if let (Some(to), What::Delivered { message, multicast, .. }) = (f.life, &f.what)
+        if let (Some(to), EventKind::Delivered { message, multicast, .. }) = (f.life, &f.what)
             && let Some(id) = wanted(to, *message)
         {
             let pair = (to, h.message(*message).sender, *multicast);
@@ -87,15 +87,15 @@ fn sequences(
 /// Ordered messages that were sent after the last view before the end, and accepted.
 fn comparable(h: &History) -> BTreeSet<MessageId> {
     let end = h.phase(crate::history::Phase::End).unwrap_or(h.facts.len());
-    let views = h.facts[..end].iter().rposition(|f| matches!(f.what, What::View(_)));
+    let views = h.facts[..end].iter().rposition(|f| matches!(f.what, EventKind::View(_)));
     let mut sent = BTreeSet::new();
     let mut accepted = BTreeSet::new();
     for f in h.facts[..end].iter().skip(views.unwrap_or_default()) {
         match &f.what {
-            What::Sent(m) if h.message(*m).ordered => {
+            EventKind::Sent(m) if h.message(*m).ordered => {
                 sent.insert(*m);
             }
-            What::Resolved(m, SendResult::Sent | SendResult::Synced(_)) if sent.contains(m) => {
+            EventKind::Resolved(m, OpResult::Sent | OpResult::Synced(_)) if sent.contains(m) => {
                 accepted.insert(*m);
             }
             _ => {}

@@ -3,8 +3,8 @@
 
 use super::transfers::{Transfers, Views, in_stack_order};
 use super::{Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::ViewId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,24 +13,26 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn check(h: &History) -> Option<Violation> {
     let h = &in_stack_order(h, Views::Seen);
     let transfers = Transfers::of(h);
-    let mut views: BTreeMap<Life, ViewId> = BTreeMap::new();
-    let mut warned: BTreeSet<Life> = BTreeSet::new();
-    let mut outlived: BTreeMap<ViewId, Vec<Life>> = BTreeMap::new();
+    let mut views: BTreeMap<Incarnation, ViewId> = BTreeMap::new();
+    let mut warned: BTreeSet<Incarnation> = BTreeSet::new();
+    let mut outlived: BTreeMap<ViewId, Vec<Incarnation>> = BTreeMap::new();
     let mut sent_in: BTreeMap<MessageId, ViewId> = BTreeMap::new();
-    let mut delivered: BTreeSet<(MessageId, Life)> = BTreeSet::new();
+    let mut delivered: BTreeSet<(MessageId, Incarnation)> = BTreeSet::new();
     // Who first delivered a message in a view, with and without a warning.
-    let mut promised: BTreeMap<(MessageId, ViewId, bool), Life> = BTreeMap::new();
+    let mut promised: BTreeMap<(MessageId, ViewId, bool), Incarnation> = BTreeMap::new();
     for (life, what) in h.facts.iter().filter_map(|f| Some((f.life?, &f.what))) {
         match what {
-            What::View(view) => {
+            EventKind::View(view) => {
                 warned.remove(&life);
                 if let Some(before) = views.insert(life, view.id) {
                     outlived.entry(before).or_default().push(life);
                 }
             }
-            What::NotUniform => drop(warned.insert(life)),
-            What::Sent(m) => sent_in.extend(views.get(&life).map(|view| (*m, *view))),
-            What::Delivered { message, multicast: true, .. } if h.message(*message).ordered => {
+            EventKind::NotUniform => drop(warned.insert(life)),
+            EventKind::Sent(m) => sent_in.extend(views.get(&life).map(|view| (*m, *view))),
+            EventKind::Delivered { message, multicast: true, .. }
+                if h.message(*message).ordered =>
+            {
                 delivered.insert((*message, life));
                 if let Some(view) = views.get(&life) {
                     promised.entry((*message, *view, warned.contains(&life))).or_insert(life);
@@ -40,8 +42,8 @@ pub fn check(h: &History) -> Option<Violation> {
         }
     }
     promised.into_iter().find_map(|((m, view, warned), by)| {
-        let wants = |l: &&Life| h.message(m).loopback || h.message(m).sender != **l;
-        let was_there = |l: &Life| {
+        let wants = |l: &&Incarnation| h.message(m).loopback || h.message(m).sender != **l;
+        let was_there = |l: &Incarnation| {
             sent_in.get(&m).and_then(|v| outlived.get(v)).is_some_and(|all| all.contains(l))
         };
         let lacks = outlived.get(&view)?.iter().filter(wants).find(|l| {
@@ -71,7 +73,7 @@ mod tests {
             let mut h = together();
             let m = send(&mut h, A, None);
             if said {
-                push(&mut h, A, What::NotUniform);
+                push(&mut h, A, EventKind::NotUniform);
             }
             deliver(&mut h, A, m);
             install(&mut h, B, 4, B, &[B, C]);

@@ -8,21 +8,21 @@ use super::faults::{Faults, is_within, position_after};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::protocols::primary::Minority;
 use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
 
 /// A line of this member waited for credit.
 pub(super) struct Wait {
-    of: Life,
+    of: Incarnation,
     from: Time,
     to: Time,
 }
 
 impl Wait {
-    pub(super) fn overlaps(&self, of: Life, from: Time, to: Time) -> bool {
+    pub(super) fn overlaps(&self, of: Incarnation, from: Time, to: Time) -> bool {
         self.of == of && self.from <= to && self.to >= from
     }
 }
@@ -31,7 +31,7 @@ impl Wait {
 pub(super) fn waits(h: &History) -> Vec<Wait> {
     let mut waits: Vec<Wait> = Vec::new();
     for f in &h.facts {
-        let (Some(of), What::Trace(t)) = (f.life, &f.what) else { continue };
+        let (Some(of), EventKind::Trace(t)) = (f.life, &f.what) else { continue };
         match t {
             Trace::Blocked { .. } => waits.push(Wait { of, from: f.at, to: Time(u64::MAX) }),
             Trace::Unblocked { .. } => {
@@ -47,7 +47,7 @@ pub(super) fn waits(h: &History) -> Vec<Wait> {
 }
 
 /// A sender and its destinations; `None` for multicasts.
-type Stream<'a> = (Life, Option<&'a [Uuid]>);
+type Stream<'a> = (Incarnation, Option<&'a [Uuid]>);
 
 /// Who is owed which message.
 pub(super) struct Promises<'a> {
@@ -56,11 +56,11 @@ pub(super) struct Promises<'a> {
     pub(super) accepted: &'a BTreeMap<MessageId, usize>,
     pub(super) transfers: Transfers,
     /// Where each message was first delivered to each member.
-    delivered: BTreeMap<(Life, MessageId), usize>,
+    delivered: BTreeMap<(Incarnation, MessageId), usize>,
     /// Where each member began to leave or crashed.
     departures: Vec<Option<usize>>,
-    /// Where a member raised `TailUnknown` or `NotSynchronous`.
-    disagreements: Vec<(Life, usize)>,
+    /// Where a member raised `FlushIncomplete` or `NotSynchronous`.
+    disagreements: Vec<(Incarnation, usize)>,
     /// The first and last ordered message of each sender and destination.
     streams: BTreeMap<Stream<'a>, (MessageId, MessageId)>,
     /// Multicasts go through the sequencer.
@@ -86,7 +86,7 @@ impl<'a> Promises<'a> {
             streams.entry((sent.sender, sent.to.as_deref())).or_insert((*m, *m)).1 = *m;
         }
         let disagreements = h.facts.iter().enumerate().filter_map(|(i, f)| match f.what {
-            What::Trace(Trace::TailUnknown { .. } | Trace::NotSynchronous { .. }) => {
+            EventKind::Trace(Trace::FlushIncomplete { .. } | Trace::NotSynchronous { .. }) => {
                 Some((f.life?, i))
             }
             _ => None,
@@ -118,9 +118,9 @@ impl<'a> Promises<'a> {
     }
 
     fn kept_until(&self, rest: usize) -> Vec<Violation> {
-        let crashed = |l: Life| {
+        let crashed = |l: Incarnation| {
             let departure = self.departures[l.0].filter(|at| *at < rest);
-            departure.map(|at| matches!(self.h.facts[at].what, What::Died { .. }))
+            departure.map(|at| matches!(self.h.facts[at].what, EventKind::Died { .. }))
         };
         let mut found = Vec::new();
         for (m, at) in self.accepted.iter().filter(|(_, at)| **at < rest) {
@@ -144,15 +144,16 @@ impl<'a> Promises<'a> {
     /// What a member had accepted when it closed arrives too, unless it says otherwise.
     fn kept_by_leavers(&self, rest: usize) -> Vec<Violation> {
         let h = self.h;
-        let close = |life: Life| {
+        let close = |life: Incarnation| {
             let asked = self.departures[life.0].filter(|at| *at < rest)?;
             let end = h.end_of(life)?;
-            let reported = h.facts_of(life).any(|(_, f)| matches!(f.what, What::Undelivered(_)));
+            let reported =
+                h.facts_of(life).any(|(_, f)| matches!(f.what, EventKind::Undelivered(_)));
             let limit = match h.facts[end].what {
-                What::Left { .. } if end == asked && h.primary.minority == Minority::Leave => {
+                EventKind::Left { .. } if end == asked && h.primary.minority == Minority::Leave => {
                     Some(Limit::LeavingMinority)
                 }
-                What::Left { confirmed } => {
+                EventKind::Left { confirmed } => {
                     (reported || !confirmed).then_some(Limit::IncompleteClose)
                 }
                 _ if end == asked => return None,
@@ -160,7 +161,7 @@ impl<'a> Promises<'a> {
             };
             Some((life, (asked, end, limit)))
         };
-        let closes: BTreeMap<Life, _> = h.all_lives().filter_map(close).collect();
+        let closes: BTreeMap<Incarnation, _> = h.all_lives().filter_map(close).collect();
         let mut found = Vec::new();
         for (m, at) in self.accepted {
             let sent = h.message(*m);
@@ -172,7 +173,7 @@ impl<'a> Promises<'a> {
             let sender = &self.lives[sent.sender.0];
             for to in self.addressees(*m, *at).filter(|to| self.is_present(*to, rest)) {
                 let to = &self.lives[to.0];
-                let reaches = |s: &Life| self.lives[s.0].one_epoch(to.id, *at, *end);
+                let reaches = |s: &Incarnation| self.lives[s.0].one_epoch(to.id, *at, *end);
                 let together = stay_together(sender, to, *at, *asked)
                     && self.senders(*m, *at, *end).iter().all(reaches);
                 let limit = limit.or((!together).then_some(Limit::SeparatedMembers));
@@ -234,7 +235,7 @@ impl<'a> Promises<'a> {
     }
 
     /// Whose flow control delays this message: its sender's, in total order the sequencer's too.
-    fn senders(&self, m: MessageId, from: usize, to: usize) -> Vec<Life> {
+    fn senders(&self, m: MessageId, from: usize, to: usize) -> Vec<Incarnation> {
         let sent = self.h.message(m);
         let mut senders = vec![sent.sender];
         if self.goes_through_sequencer(m) {
@@ -247,7 +248,11 @@ impl<'a> Promises<'a> {
     }
 
     /// The members that a reliable message was for: those in the sender's view when it was accepted.
-    pub(super) fn addressees(&self, m: MessageId, accepted: usize) -> impl Iterator<Item = Life> {
+    pub(super) fn addressees(
+        &self,
+        m: MessageId,
+        accepted: usize,
+    ) -> impl Iterator<Item = Incarnation> {
         let sent = self.h.message(m);
         let sender = &self.lives[sent.sender.0];
         let view = sender.view_at(accepted).filter(|_| sent.reliable);
@@ -259,12 +264,12 @@ impl<'a> Promises<'a> {
         wanted.filter_map(|id| self.h.life_of(id))
     }
 
-    fn is_present(&self, life: Life, position: usize) -> bool {
+    fn is_present(&self, life: Incarnation, position: usize) -> bool {
         self.departures[life.0].is_none_or(|at| at > position)
     }
 
     /// Whether `to` had `m` before position `end`.
-    pub(super) fn has(&self, to: Life, m: MessageId, end: usize) -> bool {
+    pub(super) fn has(&self, to: Incarnation, m: MessageId, end: usize) -> bool {
         self.delivered.get(&(to, m)).is_some_and(|at| *at < end)
             || self.transfers.covers(to, m, end)
     }
@@ -273,7 +278,7 @@ impl<'a> Promises<'a> {
     pub(super) fn limit(
         &self,
         m: MessageId,
-        to: Life,
+        to: Incarnation,
         accepted: usize,
         end: usize,
     ) -> Option<Limit> {
@@ -288,10 +293,16 @@ impl<'a> Promises<'a> {
     ///
     /// In total order the stream is the sequencer's. Its end may be lost to `to` alone if `to` or the
     /// sender reported a view change without agreement.
-    fn lost_on_the_way(&self, m: MessageId, to: Life, from: usize, end: usize) -> Option<Limit> {
+    fn lost_on_the_way(
+        &self,
+        m: MessageId,
+        to: Incarnation,
+        from: usize,
+        end: usize,
+    ) -> Option<Limit> {
         let concerned = [to, self.h.message(m).sender];
         let reported =
-            |(by, at): &(Life, usize)| concerned.contains(by) && (from..end).contains(at);
+            |(by, at): &(Incarnation, usize)| concerned.contains(by) && (from..end).contains(at);
         let lost = self.goes_through_sequencer(m) && self.disagreements.iter().any(reported);
         lost.then_some(Limit::LostSequencerTail).or_else(|| self.transfers.limit(to, m, end))
     }
@@ -373,11 +384,11 @@ mod tests {
         for (says_so, broken) in [(false, &["A14"][..]), (true, &[])] {
             let mut h = together();
             send(&mut h, A, Some(B));
-            push(&mut h, A, What::LeaveAsked);
+            push(&mut h, A, EventKind::LeaveAsked);
             if says_so {
-                push(&mut h, A, What::Undelivered(vec![id(B)]));
+                push(&mut h, A, EventKind::Undelivered(vec![id(B)]));
             }
-            push(&mut h, A, What::Left { confirmed: true });
+            push(&mut h, A, EventKind::Left { confirmed: true });
             phase(&mut h, Phase::AtRest);
             assert_eq!(found(&h), broken);
         }
@@ -440,9 +451,9 @@ mod tests {
             let (first, last) = (send(&mut h, A, Some(B)), send(&mut h, A, Some(B)));
             deliver(&mut h, B, first);
             if fault {
-                push(&mut h, B, What::Frozen(true));
+                push(&mut h, B, EventKind::Frozen(true));
             }
-            push_at(&mut h, Time(30_000_000_000), Some(B), What::Consumes(None));
+            push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::Consumes(None));
             deliver(&mut h, B, last);
             at_rest(&mut h);
             assert_eq!(found(&h), expected);
@@ -454,10 +465,10 @@ mod tests {
         use rgroups_core::Pool;
         let mut h = settled();
         let by = vec![id(B)];
-        push(&mut h, A, What::Trace(Trace::Blocked { pool: Pool::Unicast, by }));
+        push(&mut h, A, EventKind::Trace(Trace::Blocked { pool: Pool::Unicast, by }));
         let m = send(&mut h, A, Some(B));
-        push_at(&mut h, Time(30_000_000_000), Some(B), What::Consumes(None));
-        push(&mut h, A, What::Trace(Trace::Unblocked { pool: Pool::Unicast }));
+        push_at(&mut h, Time(30_000_000_000), Some(B), EventKind::Consumes(None));
+        push(&mut h, A, EventKind::Trace(Trace::Unblocked { pool: Pool::Unicast }));
         deliver(&mut h, B, m);
         at_rest(&mut h);
         assert!(found(&h).is_empty());
@@ -483,7 +494,7 @@ mod tests {
             let mut merged = view(5, A, &[A, B, C]);
             merged.subgroups = parts.map(|p| view(3 + u64::from(p[0] != A), p[0], p)).into();
             for life in [A, B, C] {
-                push(&mut h, life, What::View(std::sync::Arc::new(merged.clone())));
+                push(&mut h, life, EventKind::View(std::sync::Arc::new(merged.clone())));
             }
             at_rest(&mut h);
             let _ = m;

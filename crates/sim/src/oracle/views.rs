@@ -1,8 +1,8 @@
 //! A: views. What every member may rely on about the views that it and others install.
 
 use super::{Violation, is_after, tally};
-use crate::connections::Life;
-use crate::history::{History, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
 use rgroups_core::{Trace, Uuid, View, ViewId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[must_use]
 pub fn check(h: &History) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut by_id: BTreeMap<ViewId, (Life, Arc<View>)> = BTreeMap::new();
+    let mut by_id: BTreeMap<ViewId, (Incarnation, Arc<View>)> = BTreeMap::new();
     for life in h.all_lives() {
         let views = h.views_of(life);
         ["A1", "A3", "A5", "A6"].into_iter().for_each(|i| tally::checked(i, views.len()));
@@ -39,7 +39,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 }
 
 /// A1 and A5.
-fn members_are_sane(h: &History, life: Life, v: &View) -> Option<Violation> {
+fn members_are_sane(h: &History, life: Incarnation, v: &View) -> Option<Violation> {
     let at = |invariant, what: &str| {
         let text = format!("{} installed {}: {what}", h.name(life), transcript::view(v, h));
         Some(Violation::new(invariant, text))
@@ -58,7 +58,7 @@ fn members_are_sane(h: &History, life: Life, v: &View) -> Option<Violation> {
 }
 
 /// A2 and A4, for two consecutive views.
-fn follows(h: &History, life: Life, old: &View, new: &View) -> Option<Violation> {
+fn follows(h: &History, life: Incarnation, old: &View, new: &View) -> Option<Violation> {
     let text = |why: &str| {
         let (a, b) = (transcript::view(old, h), transcript::view(new, h));
         format!("{} installed {b} after {a}: {why}", h.name(life))
@@ -73,16 +73,21 @@ fn follows(h: &History, life: Life, old: &View, new: &View) -> Option<Violation>
 
 /// A4: the creator in the id of a merged view led that merge. A member that only contributed may never
 /// learn of the view, and could then use the same id for another one (A3).
-fn named_after_its_leader(h: &History, life: Life, at: usize, v: &View) -> Option<Violation> {
+fn named_after_its_leader(
+    h: &History,
+    life: Incarnation,
+    at: usize,
+    v: &View,
+) -> Option<Violation> {
     let creator = h.life_of(v.id.creator).filter(|_| v.is_merge())?;
     let (mut led, mut contributed) = (false, false);
     for (_, f) in h.facts_of(creator).take_while(|(i, _)| *i < at) {
         match &f.what {
-            What::Trace(Trace::ViewPassed { view, .. }) if view.id < v.id.id => {
+            EventKind::Trace(Trace::ViewPassed { view, .. }) if view.id < v.id.id => {
                 (led, contributed) = (false, false);
             }
-            What::Trace(Trace::Merge { step: "started" }) => led = true,
-            What::Trace(Trace::Merge { step: "asked" }) => contributed = true,
+            EventKind::Trace(Trace::Merge { step: "started" }) => led = true,
+            EventKind::Trace(Trace::Merge { step: "asked" }) => contributed = true,
             _ => {}
         }
     }
@@ -93,11 +98,11 @@ fn named_after_its_leader(h: &History, life: Life, at: usize, v: &View) -> Optio
 }
 
 /// A6: every layer that saw views saw the ones that the application saw, in that order.
-fn layers_agree(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option<Violation> {
+fn layers_agree(h: &History, life: Incarnation, views: &[(usize, Arc<View>)]) -> Option<Violation> {
     let app: Vec<ViewId> = views.iter().map(|(_, v)| v.id).collect();
     let mut layers: BTreeMap<u8, Vec<ViewId>> = BTreeMap::new();
     for (_, f) in h.facts_of(life) {
-        if let What::Trace(Trace::ViewPassed { layer, view }) = &f.what {
+        if let EventKind::Trace(Trace::ViewPassed { layer, view }) = &f.what {
             layers.entry(*layer).or_default().push(*view);
         }
     }
@@ -116,9 +121,9 @@ fn layers_agree(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option
 /// A8: a merge view comes out of views that existed, is newer than all, and adds nobody.
 fn merges_are_sound(
     h: &History,
-    life: Life,
+    life: Incarnation,
     views: &[(usize, Arc<View>)],
-    by_id: &BTreeMap<ViewId, (Life, Arc<View>)>,
+    by_id: &BTreeMap<ViewId, (Incarnation, Arc<View>)>,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for (_, v) in views.iter().filter(|(_, v)| v.is_merge()) {
@@ -150,12 +155,16 @@ fn merges_are_sound(
 
 /// Whether this is the installation of a view as the layers see it. An application that waits for a state
 /// is told long after that, or never.
-fn passes(what: &What, id: ViewId) -> bool {
-    matches!(what, What::Trace(Trace::ViewPassed { view, .. }) if *view == id)
+fn passes(what: &EventKind, id: ViewId) -> bool {
+    matches!(what, EventKind::Trace(Trace::ViewPassed { view, .. }) if *view == id)
 }
 
 /// A9: who has left or died and was excluded does not come back under the same identity.
-fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option<Violation> {
+fn no_resurrection(
+    h: &History,
+    life: Incarnation,
+    views: &[(usize, Arc<View>)],
+) -> Option<Violation> {
     for other in h.all_lives().filter(|o| *o != life) {
         let Some(end) = h.end_of(other) else { continue };
         let gone = h.id(other);
@@ -177,7 +186,7 @@ fn no_resurrection(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Opt
 }
 
 /// A11: once converged and without faults, nobody installs another view.
-fn stays_stable(h: &History, life: Life, views: &[(usize, Arc<View>)]) -> Option<Violation> {
+fn stays_stable(h: &History, life: Incarnation, views: &[(usize, Arc<View>)]) -> Option<Violation> {
     let end = h.phase(Phase::End).unwrap_or(h.facts.len());
     let takes_part = |at: usize| h.departure_of(life).is_none_or(|i| i > at);
     tally::checked("A11", usize::from(h.phase(Phase::Converged).is_some_and(takes_part)));
@@ -236,10 +245,10 @@ mod tests {
             let mut h = trio();
             install(&mut h, A, 1, A, &[A]);
             install(&mut h, B, 1, B, &[B]);
-            push(&mut h, A, What::Trace(Trace::Merge { step }));
+            push(&mut h, A, EventKind::Trace(Trace::Merge { step }));
             let mut merged = view(2, A, &[A, B]);
             merged.subgroups = vec![view(1, A, &[A]), view(1, B, &[B])].into();
-            push(&mut h, B, What::View(Arc::new(merged)));
+            push(&mut h, B, EventKind::View(Arc::new(merged)));
             assert_eq!(found(&h), expected);
         }
     }
@@ -247,7 +256,7 @@ mod tests {
     #[test]
     fn an_unknown_member_breaks_a5() {
         let mut h = trio();
-        install(&mut h, A, 1, A, &[A, Life(9)]);
+        install(&mut h, A, 1, A, &[A, Incarnation(9)]);
         assert_eq!(found(&h), ["A5"]);
     }
 
@@ -255,7 +264,7 @@ mod tests {
     fn a_layer_that_saw_another_view_breaks_a6() {
         let mut h = together();
         let seen = view(4, A, &[A]).id;
-        push(&mut h, A, What::Trace(Trace::ViewPassed { layer: 9, view: seen }));
+        push(&mut h, A, EventKind::Trace(Trace::ViewPassed { layer: 9, view: seen }));
         assert_eq!(found(&h), ["A6"]);
     }
 
@@ -265,14 +274,14 @@ mod tests {
         install(&mut h, A, 1, A, &[A]);
         let mut merged = view(5, A, &[A, B]);
         merged.subgroups = vec![view(1, A, &[A]), view(3, B, &[B])].into();
-        push(&mut h, A, What::View(Arc::new(merged)));
+        push(&mut h, A, EventKind::View(Arc::new(merged)));
         assert_eq!(found(&h), ["A8"]);
     }
 
     #[test]
     fn a_dead_member_in_a_later_view_breaks_a9() {
         let mut h = together();
-        push(&mut h, C, What::Died { power_off: false });
+        push(&mut h, C, EventKind::Died { power_off: false });
         install(&mut h, A, 4, A, &[A, B]);
         install(&mut h, A, 5, A, &[A, B, C]);
         assert_eq!(found(&h), ["A9"]);

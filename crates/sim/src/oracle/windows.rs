@@ -3,9 +3,9 @@
 
 use super::faults::Faults;
 use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
-use rgroups_core::event::{WindowGauge, WindowKind};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
+use rgroups_core::stack::event::{WindowGauge, WindowKind};
 use rgroups_core::{Time, Trace, Uuid};
 
 /// Messages of the membership, which never wait for room, in one window.
@@ -18,11 +18,11 @@ const CONTROL_BYTES: u64 = 20_000;
 pub fn check(h: &History, c: &Conditions, w: &Windows) -> Vec<Violation> {
     let mut found = Vec::new();
     let state_window = h.facts.iter().find_map(|f| match f.what {
-        What::StateUnread { window, .. } => Some(window),
+        EventKind::StateUnread { window, .. } => Some(window),
         _ => None,
     });
     for (i, f) in h.facts.iter().enumerate() {
-        if let (Some(life), What::Windows(list)) = (f.life, &f.what) {
+        if let (Some(life), EventKind::Windows(list)) = (f.life, &f.what) {
             found.extend(list.iter().filter_map(|g| too_full(h, c, w, state_window, (i, life), g)));
         }
     }
@@ -39,7 +39,7 @@ fn too_full(
     c: &Conditions,
     w: &Windows,
     state_window: Option<u64>,
-    (sampled, life): (usize, Life),
+    (sampled, life): (usize, Incarnation),
     g: &WindowGauge,
 ) -> Option<Violation> {
     let sends = match g.kind {
@@ -81,7 +81,7 @@ fn too_full(
 
 /// The most sequence numbers of a send window that the application's `NO_FC` messages can have used.
 /// They may fill the window to twice its capacity.
-fn no_fc_fragments(h: &History, c: &Conditions, life: Life, g: &WindowGauge) -> u64 {
+fn no_fc_fragments(h: &History, c: &Conditions, life: Incarnation, g: &WindowGauge) -> u64 {
     let sent = h.messages.iter().filter(|m| m.sender == life && m.no_fc && m.reliable);
     let in_this_window = sent.filter(|m| match &m.to {
         None => g.kind == WindowKind::Multicast,
@@ -91,17 +91,17 @@ fn no_fc_fragments(h: &History, c: &Conditions, life: Life, g: &WindowGauge) -> 
 }
 
 /// The number and the bytes of the control messages in a send window that was sampled at this position.
-fn control_traffic(h: &History, sampled: usize, life: Life, g: &WindowGauge) -> (u64, u64) {
+fn control_traffic(h: &History, sampled: usize, life: Incarnation, g: &WindowGauge) -> (u64, u64) {
     let dest = (g.kind == WindowKind::UnicastSend).then_some(g.peer);
     let mut sum = (0, 0);
     for f in h.facts[..sampled].iter().rev().filter(|f| f.life == Some(life)) {
         let numbered = match f.what {
-            What::Trace(Trace::Control { to, bytes }) if to == dest => {
+            EventKind::Trace(Trace::Control { to, bytes }) if to == dest => {
                 sum = (sum.0 + 1, sum.1 + bytes);
                 continue;
             }
-            What::Trace(Trace::Multicast { seqno }) => (None, seqno),
-            What::Trace(Trace::Unicast { to, seqno }) => (Some(to), seqno),
+            EventKind::Trace(Trace::Multicast { seqno }) => (None, seqno),
+            EventKind::Trace(Trace::Unicast { to, seqno }) => (Some(to), seqno),
             _ => continue,
         };
         if numbered == (dest, g.low + 1) {
@@ -113,7 +113,8 @@ fn control_traffic(h: &History, sampled: usize, life: Life, g: &WindowGauge) -> 
 
 /// Whether packet loss, a fault or a slow reader may have delayed acknowledgements by this position.
 fn acknowledgements_may_lag(h: &History, c: &Conditions, sampled: usize) -> bool {
-    let slow_reader = h.facts[..sampled].iter().any(|f| matches!(f.what, What::Consumes(Some(_))));
+    let slow_reader =
+        h.facts[..sampled].iter().any(|f| matches!(f.what, EventKind::Consumes(Some(_))));
     c.loss > 0.0 || slow_reader || !Faults::of(h).none_in(Time::ZERO, h.facts[sampled].at)
 }
 
@@ -123,7 +124,7 @@ fn too_much(
     h: &History,
     c: &Conditions,
     w: &Windows,
-    life: Life,
+    life: Incarnation,
     from: Uuid,
     bytes: u64,
     exempt: Option<Limit>,
@@ -146,10 +147,10 @@ mod tests {
         names(&check(h, &conditions(), &W))
     }
 
-    fn window(kind: WindowKind, peer: Life, messages: u64, bytes: u64) -> What {
+    fn window(kind: WindowKind, peer: Incarnation, messages: u64, bytes: u64) -> EventKind {
         let peer = id(peer);
         let (low, delivered, received, known) = (0, 0, 9, 9);
-        What::Windows(vec![WindowGauge {
+        EventKind::Windows(vec![WindowGauge {
             peer,
             kind,
             low,
@@ -197,11 +198,11 @@ mod tests {
             let to = id(B);
             // The first control message has been acknowledged.
             for seqno in [0, 1] {
-                push(&mut h, A, What::Trace(Trace::Unicast { to, seqno }));
-                push(&mut h, A, What::Trace(Trace::Control { to: Some(to), bytes: 500 }));
+                push(&mut h, A, EventKind::Trace(Trace::Unicast { to, seqno }));
+                push(&mut h, A, EventKind::Trace(Trace::Control { to: Some(to), bytes: 500 }));
             }
             if fault {
-                push(&mut h, B, What::Frozen(true));
+                push(&mut h, B, EventKind::Frozen(true));
             }
             push(&mut h, A, window(WindowKind::UnicastSend, B, messages, bytes));
             found(&h)
@@ -216,9 +217,9 @@ mod tests {
     #[test]
     fn more_unread_bytes_than_the_windows_hold_break_f2() {
         let mut h = together();
-        push(&mut h, A, What::Unread(vec![(id(B), 6_000)]));
+        push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
         assert!(found(&h).is_empty());
-        push(&mut h, A, What::Unread(vec![(id(B), 6_001)]));
+        push(&mut h, A, EventKind::Unread(vec![(id(B), 6_001)]));
         assert_eq!(found(&h), ["F2"]);
     }
 
@@ -226,7 +227,7 @@ mod tests {
     fn what_a_sender_sends_that_excluded_us_is_not_bounded_by_it() {
         let mut h = together();
         install(&mut h, B, 4, B, &[B, C]);
-        push(&mut h, A, What::Unread(vec![(id(B), 9_000)]));
+        push(&mut h, A, EventKind::Unread(vec![(id(B), 9_000)]));
         assert!(found(&h).is_empty());
     }
 }

@@ -4,10 +4,10 @@
 use super::faults::{Faults, by};
 use super::transfers::Transfers;
 use super::{Conditions, Limit, Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, MessageId, Phase, What};
-use rgroups_core::app::SendResult;
-use rgroups_core::event::WindowKind;
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId, Phase};
+use rgroups_core::stack::app::OpResult;
+use rgroups_core::stack::event::WindowKind;
 use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,25 +26,25 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 /// C12: a refused message has no number, so the numbers of a sender have no holes; and it is not
 /// delivered.
 fn refusals(h: &History) -> Vec<Violation> {
-    let mut last: BTreeMap<(Life, Option<Uuid>), i64> = BTreeMap::new();
+    let mut last: BTreeMap<(Incarnation, Option<Uuid>), i64> = BTreeMap::new();
     let mut refused: BTreeSet<MessageId> = BTreeSet::new();
     let mut found = Vec::new();
     for f in &h.facts {
         let Some(life) = f.life else { continue };
         let (to, seqno) = match &f.what {
-            What::Trace(Trace::Multicast { seqno }) => (None, *seqno),
-            What::Trace(Trace::Unicast { to, seqno }) => (Some(*to), *seqno),
-            What::Resolved(m, SendResult::Refused(_)) => {
+            EventKind::Trace(Trace::Multicast { seqno }) => (None, *seqno),
+            EventKind::Trace(Trace::Unicast { to, seqno }) => (Some(*to), *seqno),
+            EventKind::Resolved(m, OpResult::Refused(_)) => {
                 refused.insert(*m);
                 continue;
             }
-            What::Delivered { message, .. } if refused.contains(message) => {
+            EventKind::Delivered { message, .. } if refused.contains(message) => {
                 let text = format!("delivers #{}, which was refused", message.0);
                 found.push(by(h, "C12", life, &text));
                 continue;
             }
             // Who joins anew counts anew.
-            What::Rejoining(_) => {
+            EventKind::Rejoining(_) => {
                 last.retain(|(l, _), _| *l != life);
                 continue;
             }
@@ -72,7 +72,7 @@ fn quiet_wire(h: &History) -> Vec<Violation> {
     };
     tally::checked("C13", 1);
     let noisy = h.facts[start..end].iter().filter_map(|f| match (&f.what, f.life) {
-        (What::Trace(t), Some(life)) => {
+        (EventKind::Trace(t), Some(life)) => {
             let noise = match t {
                 Trace::Multicast { .. } | Trace::Unicast { .. } => "sends a message",
                 Trace::XmitRequested { .. } => "asks for a message",
@@ -103,13 +103,13 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
         false => (h.phase(Phase::Converged)?, 0.0),
     };
     let until = h.phase(Phase::End)?;
-    let mut current: BTreeMap<Life, &View> = BTreeMap::new();
+    let mut current: BTreeMap<Incarnation, &View> = BTreeMap::new();
     let mut joined: BTreeMap<Uuid, Time> = BTreeMap::new();
     let mut before: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let (mut due, mut again) = (0, 0);
     let transfers = Transfers::of(h);
-    let mut slow_readers: BTreeSet<Life> = BTreeSet::new();
-    let mut pending_syncs: BTreeMap<Life, BTreeSet<MessageId>> = BTreeMap::new();
+    let mut slow_readers: BTreeSet<Incarnation> = BTreeSet::new();
+    let mut pending_syncs: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
     let mut last_control: BTreeMap<Uuid, Time> = BTreeMap::new();
     // Senders whose NO_FC or control messages have overrun the NAKACK4 window of a receiver.
     let mut overran: BTreeSet<Uuid> = BTreeSet::new();
@@ -123,22 +123,22 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
         let is_member = |m: &Uuid| current.get(&life).is_some_and(|v| v.contains(*m));
         across_joins.observe(h.id(life), &f.what);
         match &f.what {
-            What::View(v) => {
+            EventKind::View(v) => {
                 current.insert(life, v);
                 joined.entry(h.id(life)).or_insert(f.at);
             }
-            What::Consumes(Some(_)) => drop(slow_readers.insert(life)),
-            What::Consumes(None) | What::Died { .. } | What::Left { .. } => {
+            EventKind::Consumes(Some(_)) => drop(slow_readers.insert(life)),
+            EventKind::Consumes(None) | EventKind::Died { .. } | EventKind::Left { .. } => {
                 slow_readers.remove(&life);
             }
-            What::Sent(m) if h.message(*m).sync.is_some() => {
+            EventKind::Sent(m) if h.message(*m).sync.is_some() => {
                 pending_syncs.entry(life).or_default().insert(*m);
             }
-            What::Resolved(m, _) => drop(pending_syncs.entry(life).or_default().remove(m)),
-            What::Trace(Trace::Control { to: None, .. }) => {
+            EventKind::Resolved(m, _) => drop(pending_syncs.entry(life).or_default().remove(m)),
+            EventKind::Trace(Trace::Control { to: None, .. }) => {
                 last_control.insert(h.id(life), f.at);
             }
-            What::Trace(Trace::Dropped { why: DropReason::OverLimit, from: Some(sender) })
+            EventKind::Trace(Trace::Dropped { why: DropReason::OverLimit, from: Some(sender) })
                 if c.windows.is_some()
                     && (h.no_fc_bytes(*sender) > 0
                         || last_control
@@ -147,27 +147,27 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
             {
                 overran.insert(*sender);
             }
-            What::Trace(Trace::Retransmitted { of, .. }) if overran.contains(of) => {
+            EventKind::Trace(Trace::Retransmitted { of, .. }) if overran.contains(of) => {
                 again += counted(true);
             }
-            What::Trace(Trace::Multicast { seqno }) if i < from => {
+            EventKind::Trace(Trace::Multicast { seqno }) if i < from => {
                 before.insert((h.id(life), None), *seqno);
             }
-            What::Trace(Trace::Unicast { to, seqno }) if i < from => {
+            EventKind::Trace(Trace::Unicast { to, seqno }) if i < from => {
                 before.insert((h.id(life), Some(*to)), *seqno);
             }
-            What::Trace(Trace::Retransmitted { .. }) if i < from => again += counted(true),
-            What::Trace(_) if i < from => {}
-            What::Trace(Trace::Multicast { .. }) => {
+            EventKind::Trace(Trace::Retransmitted { .. }) if i < from => again += counted(true),
+            EventKind::Trace(_) if i < from => {}
+            EventKind::Trace(Trace::Multicast { .. }) => {
                 due += current.get(&life).map_or(0, |v| v.members.len() - 1);
             }
-            What::Trace(Trace::Unicast { .. }) => due += 1,
-            What::Trace(Trace::Retransmitted { to, of, seqno })
+            EventKind::Trace(Trace::Unicast { .. }) => due += 1,
+            EventKind::Trace(Trace::Retransmitted { to, of, seqno })
                 if across_joins.was_requested(*of, *seqno, *to) =>
             {
                 again += counted(true);
             }
-            What::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
+            EventKind::Trace(Trace::Retransmitted { to: Some(to), of, seqno }) => {
                 let begins = *seqno == 1 || !has_joined(to) || !is_member(to);
                 // A synchronous send is repeated while a state transfer or a slow reader delays it.
                 let is_waiting = pending_syncs.get(&life).is_some_and(|s| !s.is_empty());
@@ -175,7 +175,7 @@ fn economy(h: &History, c: &Conditions) -> Option<Violation> {
                     || h.life_of(*to).is_some_and(|to| transfers.is_fetching(to, i..i + 1));
                 again += counted(begins || held || is_older(&before, *of, Some(*to), *seqno));
             }
-            What::Trace(Trace::Retransmitted { to: None, of, seqno }) => {
+            EventKind::Trace(Trace::Retransmitted { to: None, of, seqno }) => {
                 let begins = !joined.keys().all(has_joined);
                 again += counted(begins || is_older(&before, *of, None, *seqno));
             }
@@ -204,19 +204,22 @@ struct AcrossJoins {
 }
 
 impl AcrossJoins {
-    fn observe(&mut self, at: Uuid, what: &What) {
+    fn observe(&mut self, at: Uuid, what: &EventKind) {
         match what {
-            What::Trace(Trace::Multicast { seqno }) => {
+            EventKind::Trace(Trace::Multicast { seqno }) => {
                 self.last.insert(at, *seqno);
             }
-            What::View(view) => {
+            EventKind::View(view) => {
                 let last = self.last.get(&at).copied().unwrap_or(0);
                 for member in view.members.iter() {
                     self.unaddressed.entry((at, *member)).or_insert(last);
                 }
             }
-            What::Trace(Trace::XmitRequested {
-                of, range, window: WindowKind::Multicast, ..
+            EventKind::Trace(Trace::XmitRequested {
+                of,
+                range,
+                window: WindowKind::Multicast,
+                ..
             }) => {
                 let last = self.unaddressed.get(&(*of, at)).or(self.last.get(of));
                 for seqno in range.0..=range.1.min(last.copied().unwrap_or(0)) {
@@ -254,7 +257,7 @@ fn requests(h: &History) -> Vec<Violation> {
     let mut highest: BTreeMap<(Uuid, Option<Uuid>), i64> = BTreeMap::new();
     let mut found = Vec::new();
     for f in &h.facts {
-        let (Some(life), What::Trace(t)) = (f.life, &f.what) else { continue };
+        let (Some(life), EventKind::Trace(t)) = (f.life, &f.what) else { continue };
         match t {
             Trace::Multicast { seqno } => {
                 highest.insert((h.id(life), None), *seqno);
@@ -290,7 +293,7 @@ fn in_vain(h: &History, c: &Conditions) -> Vec<Violation> {
     let faulty = !Faults::of(h).spans().is_empty() || c.loss > 0.0 || c.duplication;
     let limit = faulty.then_some(Limit::RedundantRetransmissions);
     let asked = h.facts.iter().filter_map(|f| match f.what {
-        What::Unserved(n) if tally::violates("C15", n == 0, limit) => Some((f.life?, n)),
+        EventKind::Unserved(n) if tally::violates("C15", n == 0, limit) => Some((f.life?, n)),
         _ => None,
     });
     asked.map(|(l, n)| by(h, "C15", l, &format!("was asked for {n} numbers in vain"))).collect()
@@ -300,10 +303,10 @@ fn in_vain(h: &History, c: &Conditions) -> Vec<Violation> {
 fn packets(h: &History) -> Vec<Violation> {
     tally::checked("C16", h.lives.len());
     let large = h.facts.iter().filter_map(|f| match f.what {
-        What::OversizedPacket(n) => Some((f.life?, n, f.at)),
+        EventKind::OversizedPacket(n) => Some((f.life?, n, f.at)),
         _ => None,
     });
-    let told = |(l, n, at): (Life, usize, Time)| {
+    let told = |(l, n, at): (Incarnation, usize, Time)| {
         by(h, "C16", l, &format!("sends a packet of {n} bytes at {at}"))
     };
     large.map(told).collect()
@@ -313,7 +316,7 @@ fn packets(h: &History) -> Vec<Violation> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::app::SendRefusal;
+    use rgroups_core::stack::app::SendRefusal;
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h, &conditions()))
@@ -321,7 +324,7 @@ mod tests {
 
     fn numbered(h: &mut History, seqnos: impl IntoIterator<Item = i64>) {
         for seqno in seqnos {
-            push(h, A, What::Trace(Trace::Multicast { seqno }));
+            push(h, A, EventKind::Trace(Trace::Multicast { seqno }));
         }
     }
 
@@ -338,8 +341,8 @@ mod tests {
     fn a_refused_message_that_is_delivered_breaks_c12() {
         let mut h = together();
         let m = send(&mut h, A, None);
-        let refused = SendResult::Refused(SendRefusal::WouldBlock { by: vec![id(B)] });
-        push(&mut h, A, What::Resolved(m, refused));
+        let refused = OpResult::Refused(SendRefusal::WouldBlock { by: vec![id(B)] });
+        push(&mut h, A, EventKind::Resolved(m, refused));
         deliver(&mut h, B, m);
         assert_eq!(found(&h), ["C12"]);
     }
@@ -360,7 +363,7 @@ mod tests {
             numbered(&mut h, 1..=500);
             let (to, of) = (Some(id(B)), id(A));
             for _ in 0..again {
-                let what = What::Trace(Trace::Retransmitted { to, of, seqno });
+                let what = EventKind::Trace(Trace::Retransmitted { to, of, seqno });
                 push_at(&mut h, Time(at * 1_000_000_000), Some(A), what);
             }
             phase(&mut h, Phase::End);
@@ -384,7 +387,7 @@ mod tests {
             asks(&mut h, (5, 9), 4);
             for _ in 0..2 {
                 let what = Trace::Retransmitted { to: Some(id(B)), of: id(A), seqno };
-                push_at(&mut h, Time(10_000_000_000), Some(A), What::Trace(what));
+                push_at(&mut h, Time(10_000_000_000), Some(A), EventKind::Trace(what));
             }
             phase(&mut h, Phase::End);
             found(&h)
@@ -398,7 +401,7 @@ mod tests {
         let (from, of, count) = (id(A), id(A), 1);
         let window = WindowKind::Multicast;
         let asked = Trace::XmitRequested { from, of, count, range, window, delivered };
-        push(h, B, What::Trace(asked));
+        push(h, B, EventKind::Trace(asked));
     }
 
     #[test]
@@ -422,18 +425,18 @@ mod tests {
     #[test]
     fn a_request_in_vain_breaks_c15_where_nobody_failed() {
         let mut h = together();
-        push(&mut h, A, What::Unserved(1));
+        push(&mut h, A, EventKind::Unserved(1));
         assert_eq!(found(&h), ["C15"]);
         let mut h = together();
-        push(&mut h, C, What::Died { power_off: false });
-        push(&mut h, A, What::Unserved(1));
+        push(&mut h, C, EventKind::Died { power_off: false });
+        push(&mut h, A, EventKind::Unserved(1));
         assert!(found(&h).is_empty());
     }
 
     #[test]
     fn a_packet_that_is_too_large_breaks_c16() {
         let mut h = together();
-        push(&mut h, A, What::OversizedPacket(70_000));
+        push(&mut h, A, EventKind::OversizedPacket(70_000));
         assert_eq!(found(&h), ["C16"]);
     }
 }

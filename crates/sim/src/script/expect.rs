@@ -4,10 +4,10 @@
 
 use super::parse::Words;
 use crate::cluster::Cluster;
-use crate::history::{Fact, What};
+use crate::history::{EventKind, Fact};
 use crate::swarm::is_one_group;
 use crate::transcript;
-use rgroups_core::event::{Answer, WindowKind};
+use rgroups_core::stack::event::{Answer, WindowKind};
 use rgroups_core::{Duration, Pool, Query, Trace, Uuid};
 
 /// A condition, and how long it may take to come true.
@@ -115,7 +115,7 @@ impl Expectation {
         cluster.run_for(self.within);
         let h = cluster.history();
         let noise = h.facts[before..].iter().find(|f| match &f.what {
-            What::Trace(t) => matches!(
+            EventKind::Trace(t) => matches!(
                 t,
                 Trace::Multicast { .. }
                     | Trace::Unicast { .. }
@@ -203,7 +203,7 @@ fn delivered(c: &Cluster, at: &str, of: &str) -> usize {
         |life: Uuid| h.life_of(life).is_some_and(|l| Some(h.lives[l.0].host) == c.host(of));
     let life = c.life(at);
     let hit = |f: &&Fact| {
-        f.life == life && matches!(f.what, What::Delivered { from, .. } if of_node(from))
+        f.life == life && matches!(f.what, EventKind::Delivered { from, .. } if of_node(from))
     };
     h.facts.iter().filter(hit).count()
 }
@@ -214,7 +214,7 @@ fn suspects(c: &Cluster) -> Vec<String> {
         .facts
         .iter()
         .filter_map(|f| match &f.what {
-            What::Trace(Trace::Suspected { member, .. }) => Some(h.name_of(*member)),
+            EventKind::Trace(Trace::Suspected { member, .. }) => Some(h.name_of(*member)),
             _ => None,
         })
         .collect();
@@ -227,8 +227,8 @@ fn suspects(c: &Cluster) -> Vec<String> {
 fn pending(c: &Cluster, node: &str) -> usize {
     let Some(life) = c.life(node) else { return 0 };
     c.history().facts_of(life).fold(0, |n, (_, f)| match f.what {
-        What::Sent(_) => n + 1,
-        What::Resolved(..) => n - 1,
+        EventKind::Sent(_) => n + 1,
+        EventKind::Resolved(..) => n - 1,
         _ => n,
     })
 }

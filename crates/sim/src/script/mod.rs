@@ -25,12 +25,14 @@ pub(crate) use parse::Words;
 use crate::cluster::{Appetite, Cluster, Outgoing, Settings, transport_addresses};
 use crate::filter::{Action, Pattern, Rule};
 use crate::network::Link;
-use crate::oracle::{self, Conditions};
+use crate::oracle::{
+    Conditions, {self},
+};
 use parse::{Diet, Line, NodeVerb, RuleLine, SendLine};
-use rgroups_core::app::Sync;
-use rgroups_core::attributes::{AttrValue, ByteSize};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::frag::Frag2Config;
+use rgroups_core::stack::app::AckOptions;
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
 use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
 use std::path::Path;
@@ -54,7 +56,7 @@ struct Source {
 pub struct Failure {
     /// The line of the file, from 1.
     pub line: usize,
-    /// What is wrong.
+    /// EventKind is wrong.
     pub text: String,
 }
 
@@ -67,7 +69,7 @@ impl fmt::Display for Failure {
 /// A scenario after its run.
 #[derive(Clone, Debug)]
 pub struct Ran {
-    /// What is wrong, in order; empty if all is well.
+    /// EventKind is wrong, in order; empty if all is well.
     pub failures: Vec<Failure>,
     /// The file as it would be right: same commands, transcript as it happened.
     pub rewritten: String,
@@ -314,7 +316,7 @@ fn send(c: &mut Cluster, s: &SendLine) -> Result<(), String> {
         try_only: s.try_only,
         loopback: s.loopback,
         within: s.within,
-        sync: s.rsvp.then(|| Sync {
+        sync: s.rsvp.then(|| AckOptions {
             level: SyncLevel::OnDeliver,
             timeout: Some(s.within.unwrap_or(Duration::from_secs(10))),
             to: None,

@@ -6,7 +6,7 @@
 use super::expect::Expectation;
 use crate::network::Link;
 use rgroups_core::Duration;
-use rgroups_core::attributes::AttrValue;
+use rgroups_core::types::attributes::AttrValue;
 
 /// One command.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,16 +1,16 @@
 //! What a scenario shows of a run: the facts that a reader cares about, node by node, without
 //! times, so that a change of no importance changes nothing here.
 
-use crate::connections::Life;
-use crate::history::{Fact, History, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History};
 use crate::transcript;
-use rgroups_core::{SendResult, Trace};
+use rgroups_core::{OpResult, Trace};
 use std::collections::BTreeMap;
 
 /// The significant facts among `facts[from..]`: per node in order of names what happened to it,
 /// then how many messages of whom it got.
 pub(super) fn report(h: &History, from: usize) -> Vec<String> {
-    let mut lives: Vec<Life> = h.all_lives().collect();
+    let mut lives: Vec<Incarnation> = h.all_lives().collect();
     lives.sort_by_key(|l| h.name(*l).to_owned());
     let mut lines = Vec::new();
     for life in lives {
@@ -23,7 +23,7 @@ pub(super) fn report(h: &History, from: usize) -> Vec<String> {
         );
         let mut delivered: BTreeMap<String, usize> = BTreeMap::new();
         for f in facts() {
-            if let What::Delivered { from, .. } = &f.what {
+            if let EventKind::Delivered { from, .. } = &f.what {
                 *delivered.entry(h.name_of(*from)).or_default() += 1;
             }
         }
@@ -34,63 +34,63 @@ pub(super) fn report(h: &History, from: usize) -> Vec<String> {
 
 fn is_significant(f: &Fact) -> bool {
     match &f.what {
-        What::View(_)
-        | What::Left { .. }
-        | What::ConnectFailed(_)
-        | What::Rejoining(_)
-        | What::Garbled { .. }
-        | What::PurgedTooEarly { .. }
-        | What::Panicked(_)
-        | What::Livelock
-        | What::OversizedPacket(_)
-        | What::SentAgain(_)
-        | What::CallEnded(..)
-        | What::Used(..)
-        | What::LockLost(..)
-        | What::StateRequested(_)
-        | What::StateFetched(..) => true,
-        What::Resolved(_, how) => !matches!(how, SendResult::Sent),
-        What::Trace(t) => matches!(
+        EventKind::View(_)
+        | EventKind::Left { .. }
+        | EventKind::ConnectFailed(_)
+        | EventKind::Rejoining(_)
+        | EventKind::Garbled { .. }
+        | EventKind::PurgedTooEarly { .. }
+        | EventKind::Panicked(_)
+        | EventKind::Livelock
+        | EventKind::OversizedPacket(_)
+        | EventKind::SentAgain(_)
+        | EventKind::CallEnded(..)
+        | EventKind::Used(..)
+        | EventKind::LockLost(..)
+        | EventKind::StateRequested(_)
+        | EventKind::StateFetched(..) => true,
+        EventKind::Resolved(_, how) => !matches!(how, OpResult::Sent),
+        EventKind::Trace(t) => matches!(
             t,
-            Trace::Suspected { .. } | Trace::Unsuspected { .. } | Trace::TailUnknown { .. }
+            Trace::Suspected { .. } | Trace::Unsuspected { .. } | Trace::FlushIncomplete { .. }
         ),
-        What::Started
-        | What::Calls(_)
-        | What::Map(_)
-        | What::NotUniform
-        | What::Flushes(..)
-        | What::Flushed(..)
-        | What::Failing(_)
-        | What::Uses(_)
-        | What::FetchesState(..)
-        | What::StateTaken(_)
-        | What::GivesBack(_)
-        | What::CarriedOut(..)
-        | What::AnswersCall(..)
-        | What::Died { .. }
-        | What::LeaveAsked
-        | What::Undelivered(_)
-        | What::Frozen(_)
-        | What::Slowed(_)
-        | What::Consumes(_)
-        | What::Sent(_)
-        | What::Blocked(..)
-        | What::Delivered { .. }
-        | What::Network(_)
-        | What::Split(_)
-        | What::Credits(..)
-        | What::Windows(_)
-        | What::Unread(_)
-        | What::Taken(_)
-        | What::Unserved(_)
-        | What::Assembling(_)
-        | What::Handles { .. }
-        | What::RequestsPending(_)
-        | What::ToldOfSuspect(_)
-        | What::StateUnread { .. }
-        | What::ConnectedTo(_)
-        | What::Knows(_)
-        | What::TokensOutstanding(_)
-        | What::Phase(_) => false,
+        EventKind::Started
+        | EventKind::Calls(_)
+        | EventKind::Map(_)
+        | EventKind::NotUniform
+        | EventKind::Flushes(..)
+        | EventKind::Flushed(..)
+        | EventKind::Failing(_)
+        | EventKind::Uses(_)
+        | EventKind::FetchesState(..)
+        | EventKind::StateTaken(_)
+        | EventKind::GivesBack(_)
+        | EventKind::CarriedOut(..)
+        | EventKind::AnswersCall(..)
+        | EventKind::Died { .. }
+        | EventKind::LeaveAsked
+        | EventKind::Undelivered(_)
+        | EventKind::Frozen(_)
+        | EventKind::Slowed(_)
+        | EventKind::Consumes(_)
+        | EventKind::Sent(_)
+        | EventKind::Blocked(..)
+        | EventKind::Delivered { .. }
+        | EventKind::Network(_)
+        | EventKind::Split(_)
+        | EventKind::Credits(..)
+        | EventKind::Windows(_)
+        | EventKind::Unread(_)
+        | EventKind::Taken(_)
+        | EventKind::Unserved(_)
+        | EventKind::Assembling(_)
+        | EventKind::Handles { .. }
+        | EventKind::RequestsPending(_)
+        | EventKind::ToldOfSuspect(_)
+        | EventKind::StateUnread { .. }
+        | EventKind::ConnectedTo(_)
+        | EventKind::Knows(_)
+        | EventKind::TokensOutstanding(_)
+        | EventKind::Phase(_) => false,
     }
 }

@@ -117,7 +117,8 @@ impl Generator {
         for feature in Feature::ALL {
             *task.switch(feature) = rng.chance(share(feature)) && self.allows(feature, task.stack);
         }
-        use {Minority::*, PrimaryPolicy::*};
+        use Minority::*;
+        use PrimaryPolicy::*;
         task.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
         task.minority = pick(rng, &[Report, Report, Refuse, Leave]);
         task

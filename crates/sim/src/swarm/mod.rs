@@ -23,8 +23,8 @@ pub use saved::attribute;
 
 pub use shrink::{Selection, Shrunk, shrink};
 
-use rgroups_core::attributes::AttrValue;
 use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
+use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;
 
@@ -58,7 +58,7 @@ pub enum Profile {
     Apart,
     /// A quiet network on which random bytes and packets of another cluster arrive. Nobody may be
     /// suspected.
-    Strangers,
+    ForeignTrafficLog,
 }
 
 impl Profile {
@@ -76,7 +76,7 @@ impl Profile {
         Profile::Frozen,
         Profile::Star,
         Profile::Apart,
-        Profile::Strangers,
+        Profile::ForeignTrafficLog,
     ];
 
     /// The profiles that a list of names stands for, separated by commas. `sends` is one name for
@@ -114,7 +114,7 @@ impl Profile {
             Profile::Frozen => "frozen",
             Profile::Star => "star",
             Profile::Apart => "apart",
-            Profile::Strangers => "strangers",
+            Profile::ForeignTrafficLog => "strangers",
         }
     }
 }

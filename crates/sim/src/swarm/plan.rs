@@ -4,13 +4,13 @@
 use super::Configuration;
 use crate::cluster::transport_addresses;
 use crate::oracle::Windows;
-use rgroups_core::attributes::{AttrValue, ByteSize};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::counter::CounterConfig;
-use rgroups_core::protocols::lock::LockConfig;
 use rgroups_core::protocols::primary::{Minority, PrimaryConfig};
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
+use rgroups_core::services::counter::CounterConfig;
+use rgroups_core::services::lock::LockConfig;
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
 use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
 

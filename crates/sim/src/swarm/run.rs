@@ -5,14 +5,18 @@ use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, V
 use super::{Profile, Task};
 use crate::cluster::{Cluster, Errand, Outcall, Outgoing, Settings};
 use crate::coverage::Coverage;
-use crate::history::{MessageId, Phase, What};
+use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Link;
 use crate::oracle::bounds::Bounds;
-use crate::oracle::tally::{self, Tally};
-use crate::oracle::{self, Conditions, Violation, twins};
-use rgroups_core::map::Change;
-use rgroups_core::protocols::counter::CounterAction;
-use rgroups_core::rpc::Wait;
+use crate::oracle::tally::{
+    Tally, {self},
+};
+use crate::oracle::{
+    Conditions, Violation, twins, {self},
+};
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::map::Change;
+use rgroups_core::services::rpc::Wait;
 use rgroups_core::wire::Value;
 use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
@@ -136,7 +140,7 @@ fn conditions(c: &Configuration) -> Conditions {
         largest_message: c.largest.max(final_size(c)) as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
-        calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
+        calm: matches!(c.task.profile, Profile::Lan | Profile::ForeignTrafficLog),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
         flow_control: c.tuning.windows.is_none(),
@@ -175,11 +179,12 @@ fn bounds(c: &Configuration) -> Bounds {
 
 fn stats(cluster: &Cluster) -> Stats {
     let facts = &cluster.history().facts;
-    let count = |wanted: fn(&What) -> bool| facts.iter().filter(|f| wanted(&f.what)).count() as u64;
+    let count =
+        |wanted: fn(&EventKind) -> bool| facts.iter().filter(|f| wanted(&f.what)).count() as u64;
     Stats {
         messages: cluster.history().messages.len() as u64,
-        deliveries: count(|w| matches!(w, What::Delivered { .. })),
-        views: count(|w| matches!(w, What::View(_))),
+        deliveries: count(|w| matches!(w, EventKind::Delivered { .. })),
+        views: count(|w| matches!(w, EventKind::View(_))),
         turns: cluster.turns(),
         time: cluster.now().since(rgroups_core::Time::ZERO),
     }
@@ -205,7 +210,7 @@ impl Run {
         };
         #[cfg(feature = "mutants")]
         let settings = Settings {
-            mutant: c.task.mutant.as_deref().and_then(rgroups_core::mutants::Mutant::named),
+            mutant: c.task.mutant.as_deref().and_then(rgroups_core::stack::mutants::Mutant::named),
             ..settings
         };
         let mut cluster = Cluster::new(settings);
@@ -240,7 +245,7 @@ impl Run {
             Action::Cut(from, to) => c.cut(from, to),
             Action::Heal => c.heal(),
             Action::Reset(name) => c.reset_connections(name),
-            Action::Strangers(name, times) => {
+            Action::ForeignTrafficLog(name, times) => {
                 c.garbage(name, *times);
                 c.foreigner(name);
             }
@@ -275,7 +280,7 @@ impl Run {
 
     /// Ends all faults; the group must come together within the bound of B1.
     fn converge(&mut self) -> bool {
-        self.cluster.note(What::Phase(Phase::Healed));
+        self.cluster.note(EventKind::Phase(Phase::Healed));
         self.cluster.end_all_faults(self.healthy);
         // Three merge intervals, the merge itself, and one round of failure detection before it.
         let bound = MERGE_INTERVAL * 3 + FAILURE_TIMEOUT + Duration::from_secs(2 + 5 + 4);
@@ -284,13 +289,13 @@ impl Run {
         self.cluster.run_for(FAILURE_TIMEOUT + Duration::from_secs(4));
         // A state request holds views back until it ends, at the latest by its deadline.
         self.cluster.run_until(bound, |c| is_one_group(c) && !c.fetches_are_pending());
-        self.cluster.note(What::Phase(Phase::Converged));
+        self.cluster.note(EventKind::Phase(Phase::Converged));
         is_one_group(&self.cluster)
     }
 
     /// Everybody sends twice its credit to all, and something to everybody.
     fn final_round(&mut self, c: &Configuration) {
-        self.cluster.note(What::Phase(Phase::FinalRound));
+        self.cluster.note(EventKind::Phase(Phase::FinalRound));
         let names = self.running();
         if c.task.calls {
             self.final_calls(&names);
@@ -324,7 +329,7 @@ impl Run {
         let mut open: BTreeSet<MessageId> = ids.into_iter().collect();
         self.cluster.run_until(Duration::from_secs(60), |c| {
             for f in &c.history().facts[seen..] {
-                if let What::Resolved(m, _) = &f.what {
+                if let EventKind::Resolved(m, _) = &f.what {
                     open.remove(m);
                 }
             }
@@ -332,7 +337,7 @@ impl Run {
             open.is_empty() && !c.answers_are_pending()
         });
         self.cluster.run_for(Duration::from_secs(5));
-        self.cluster.note(What::Phase(Phase::AtRest));
+        self.cluster.note(EventKind::Phase(Phase::AtRest));
         self.cluster.sample();
         self.cluster.sample_rest();
         names.iter().for_each(|name| self.cluster.sample_copy(name));
@@ -378,10 +383,10 @@ impl Run {
     /// Stability has time to do its work; then nothing may be left, and nothing may be said.
     fn rest(&mut self) {
         self.cluster.run_for((STABLE_INTERVAL * 4).max(GIVE_UP));
-        self.cluster.note(What::Phase(Phase::Quiet));
+        self.cluster.note(EventKind::Phase(Phase::Quiet));
         self.cluster.run_for(Duration::from_secs(10));
         self.cluster.sample();
-        self.cluster.note(What::Phase(Phase::End));
+        self.cluster.note(EventKind::Phase(Phase::End));
     }
 
     fn everybody_leaves(&mut self) {
@@ -390,7 +395,7 @@ impl Run {
         }
         self.cluster
             .run_until(Duration::from_secs(30), |c| !c.names().any(|n| c.life(n).is_some()));
-        self.cluster.note(What::Phase(Phase::Closed));
+        self.cluster.note(EventKind::Phase(Phase::Closed));
     }
 
     fn running(&self) -> Vec<String> {

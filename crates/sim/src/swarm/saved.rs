@@ -9,7 +9,7 @@ use super::{Configuration, Feature, Profile, Stack, Task, node_name};
 use crate::network::Link;
 use crate::oracle::Windows;
 use crate::script::Words;
-use rgroups_core::attributes::AttrValue;
+use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use rgroups::core::SyncLevel;
-use rgroups::core::app::{Sync, SyncEnd};
+use rgroups::core::stack::app::{AckOptions, SyncEnd};
 use rgroups::{Channel, Config, Event, block_on};
 use rgroups_sim::cluster::Appetite;
 use std::sync::{Arc, Mutex};
@@ -102,7 +102,7 @@ fn synchronous_calls_are_bounded_without_flow_control() {
     let mut c = group(StackPlan::udp().without("MFC").without("UFC"), &["A", "B", "C", "D"]);
     servers.iter().for_each(|s| c.appetite(s, Appetite::Rate(100_000)));
     let bound = CALLERS as u64 * REQUEST * servers.len() as u64;
-    let sync = Sync { level: SyncLevel::OnDeliver, timeout: None, to: None };
+    let sync = AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
     let (since, end) = (now(&c), c.now() + 60 * SECOND);
     let mut calls: Vec<Vec<MessageId>> = vec![Vec::new(); CALLERS];
     let (mut read, mut done) = (since, 0u64);
@@ -118,8 +118,8 @@ fn synchronous_calls_are_bounded_without_flow_control() {
         }
         c.run_for(ms(10));
         for f in &c.history().facts[read..] {
-            let What::Resolved(m, how) = &f.what else { continue };
-            let SendResult::Synced(outcome) = how else { panic!("{how:?}") };
+            let EventKind::Resolved(m, how) = &f.what else { continue };
+            let OpResult::Synced(outcome) = how else { panic!("{how:?}") };
             assert_eq!(outcome.end, SyncEnd::Complete);
             calls.iter_mut().for_each(|call| call.retain(|open| open != m));
             done += 1;

@@ -1,7 +1,7 @@
 //! S0-2 to S0-6: what credit is, who counts it, and what happens without it.
 
 use super::*;
-use rgroups::core::app::Sync;
+use rgroups::core::stack::app::AckOptions;
 use rgroups::core::{SendRefusal, SyncLevel};
 use rgroups_sim::cluster::Appetite;
 use rgroups_sim::filter::{Action, Pattern, Rule};
@@ -135,7 +135,7 @@ fn a_message_above_all_credit_is_cut_or_refused_at_once() {
         c.run_for(ms(1));
         let refusal = SendRefusal::TooLarge { size: MAX + 1, limit: MAX };
         let (_, how) = result(&c, m).expect("at once");
-        assert_eq!(how, SendResult::Refused(refusal));
+        assert_eq!(how, OpResult::Refused(refusal));
         let largest = send(&mut c, "A", to, MAX);
         assert!(c.run_until(5 * SECOND, |c| delivered(c, "B").contains(&largest)));
     }
@@ -162,7 +162,7 @@ fn who_blocks_and_since_when_is_told_once() {
     let told: Vec<(Time, Vec<Uuid>)> = c.history().facts[since..]
         .iter()
         .filter_map(|f| match &f.what {
-            What::Blocked(_, by) => Some((f.at, by.clone())),
+            EventKind::Blocked(_, by) => Some((f.at, by.clone())),
             _ => None,
         })
         .collect();
@@ -181,7 +181,7 @@ fn an_attempt_that_would_wait_names_who_limits_it() {
     c.run_for(ms(1));
     let by = vec![id(&c, "C")];
     let (_, how) = result(&c, m).expect("at once");
-    assert_eq!(how, SendResult::Refused(SendRefusal::WouldBlock { by }));
+    assert_eq!(how, OpResult::Refused(SendRefusal::WouldBlock { by }));
 }
 
 /// X6: with a timeout of 3 s above a stalled MFC the send of JGroups 5.5.6 returns normally after 5 s,
@@ -191,12 +191,12 @@ fn a_synchronous_send_without_credit_ends_in_its_time_as_not_sent() {
     c.appetite("B", Appetite::Nothing);
     cast(&mut c, "A", 20, 50_000);
     c.run_for(SECOND);
-    let sync = Sync { level: SyncLevel::OnReceive, timeout: Some(3 * SECOND), to: None };
+    let sync = AckOptions { level: SyncLevel::OnReceive, timeout: Some(3 * SECOND), to: None };
     let call = Outgoing { sync: Some(sync), ..Outgoing::new(None, 1_000) };
     let (began, m) = (c.now(), c.send("A", &call).expect("A runs"));
     c.run_for(10 * SECOND);
     let by = vec![id(&c, "B")];
     let (at, how) = result(&c, m).expect("it ended");
-    assert_eq!(how, SendResult::Refused(SendRefusal::NotSent { by }));
+    assert_eq!(how, OpResult::Refused(SendRefusal::NotSent { by }));
     assert!(at.since(began) >= 3 * SECOND && at.since(began) <= ms(3_001));
 }

@@ -9,11 +9,11 @@ mod policy;
 mod requests;
 mod streams;
 
-use rgroups::core::event::{Answer, CreditAccount};
 use rgroups::core::plan::StackPlan;
-use rgroups::core::{Duration, Pool, Query, SendResult, Time, Trace, Uuid};
-use rgroups_sim::connections::Life;
-use rgroups_sim::history::{Fact, MessageId, What};
+use rgroups::core::stack::event::{Answer, CreditAccount};
+use rgroups::core::{Duration, OpResult, Pool, Query, Time, Trace, Uuid};
+use rgroups_sim::connections::Incarnation;
+use rgroups_sim::history::{EventKind, Fact, MessageId};
 use rgroups_sim::{Cluster, Outgoing, Settings};
 
 /// All of them.
@@ -96,7 +96,7 @@ fn traces<'a>(c: &'a Cluster, of: &str, since: usize) -> impl Iterator<Item = (T
     let life = c.life(of);
     c.history().facts[since..].iter().filter(move |f| f.life == life).filter_map(|f| {
         match &f.what {
-            What::Trace(t) => Some((f.at, t)),
+            EventKind::Trace(t) => Some((f.at, t)),
             _ => None,
         }
     })
@@ -132,15 +132,15 @@ fn blocked(c: &Cluster, of: &str, since: usize) -> Option<Time> {
 }
 
 /// How the call that sent `m` ended, and when.
-fn result(c: &Cluster, m: MessageId) -> Option<(Time, SendResult)> {
+fn result(c: &Cluster, m: MessageId) -> Option<(Time, OpResult)> {
     c.history().facts.iter().find_map(|f| match &f.what {
-        What::Resolved(id, how) if *id == m => Some((f.at, how.clone())),
+        EventKind::Resolved(id, how) if *id == m => Some((f.at, how.clone())),
         _ => None,
     })
 }
 
 fn is_sent(c: &Cluster, m: MessageId) -> bool {
-    result(c, m).is_some_and(|(_, how)| how == SendResult::Sent)
+    result(c, m).is_some_and(|(_, how)| how == OpResult::Sent)
 }
 
 /// Sends a message that is to be ordered.
@@ -174,8 +174,8 @@ fn transfer(
         }
         c.run_for(ms(1));
         for f in &c.history().facts[read..] {
-            if let What::Resolved(m, how) = &f.what {
-                assert_eq!(*how, SendResult::Sent);
+            if let EventKind::Resolved(m, how) = &f.what {
+                assert_eq!(*how, OpResult::Sent);
                 open = open.filter(|waits| waits != m);
             }
         }
@@ -202,10 +202,12 @@ impl Sum<'_> {
         let size = |m: MessageId| c.history().message(m).size as u64;
         let is = |name| f.life.is_some() && f.life == c.life(name);
         match (self, &f.what) {
-            (Sum::Admitted(name), What::Resolved(m, SendResult::Sent)) if is(name) => size(*m),
-            (Sum::Delivered(name), What::Delivered { message, .. }) if is(name) => size(*message),
-            (Sum::Taken(name), What::Taken(m)) if is(name) => size(*m),
-            (Sum::Granted(name, peer), What::Trace(Trace::Granted { to, bytes, .. }))
+            (Sum::Admitted(name), EventKind::Resolved(m, OpResult::Sent)) if is(name) => size(*m),
+            (Sum::Delivered(name), EventKind::Delivered { message, .. }) if is(name) => {
+                size(*message)
+            }
+            (Sum::Taken(name), EventKind::Taken(m)) if is(name) => size(*m),
+            (Sum::Granted(name, peer), EventKind::Trace(Trace::Granted { to, bytes, .. }))
                 if is(name) && *to == id(c, peer) =>
             {
                 *bytes
@@ -245,9 +247,9 @@ fn delivered(c: &Cluster, by: &str) -> Vec<MessageId> {
     of_life(c, c.life(by))
 }
 
-fn of_life(c: &Cluster, life: Option<Life>) -> Vec<MessageId> {
+fn of_life(c: &Cluster, life: Option<Incarnation>) -> Vec<MessageId> {
     let of = |f: &Fact| match f.what {
-        What::Delivered { message, .. } if f.life == life => Some(message),
+        EventKind::Delivered { message, .. } if f.life == life => Some(message),
         _ => None,
     };
     c.history().facts.iter().filter_map(of).collect()

@@ -46,7 +46,7 @@ fn calls_fail_when_the_policy_says_so() {
     let by = vec![id(&c, "D")];
     for m in &sent[20..] {
         let (at, how) = result(&c, *m).expect("it ended");
-        assert_eq!(how, SendResult::Refused(SendRefusal::NotSent { by: by.clone() }));
+        assert_eq!(how, OpResult::Refused(SendRefusal::NotSent { by: by.clone() }));
         assert!(at.since(began) >= 10 * SECOND && at.since(began) < ms(10_100));
     }
     c.appetite("D", Appetite::Everything);
@@ -72,7 +72,7 @@ fn a_member_that_gives_no_credit_is_excluded_and_told() {
     let told = |c: &Cluster, of: &str| {
         let life = c.life(of);
         let all = c.history().facts[since..].iter().filter(|f| f.life == life);
-        all.filter(|f| matches!(f.what, What::Rejoining(_))).count()
+        all.filter(|f| matches!(f.what, EventKind::Rejoining(_))).count()
     };
     c.run_for(SECOND);
     assert_eq!(["A", "B", "C", "D"].map(|n| told(&c, n)), [0, 0, 0, 1]);

@@ -52,7 +52,7 @@ fn connections(c: &mut Cluster) -> Vec<usize> {
     let since = now(c);
     c.sample();
     let of = |f: &Fact| match f.what {
-        What::Handles { connections, .. } => Some(connections),
+        EventKind::Handles { connections, .. } => Some(connections),
         _ => None,
     };
     c.history().facts[since..].iter().filter_map(of).collect()

@@ -2,22 +2,23 @@
 //! network and a top that stands for the application. What it receives is exactly what a test says.
 
 use bytes::Bytes;
-use rgroups::core::net::{NetEvent, NetOp, OutFrame, Route};
 use rgroups::core::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use rgroups::core::protocols::stable::{Stable, StableConfig};
+use rgroups::core::stack::net::{NetEvent, NetOp, OutFrame, Route};
+use rgroups::core::types::capabilities;
 use rgroups::core::wire::header::NakAckHeader;
 use rgroups::core::wire::{
-    self, Body, Flags, Frame, FrameBody, Header, Hints, Object, ProtId, SeqnoList, Version,
+    Body, Flags, Frame, FrameBody, Header, Hints, Object, ProtId, SeqnoList, Version, {self},
 };
 use rgroups::core::{
-    Batch, Command, Cx, Digest, Dir, Duration, Env, Event, Flow, GroupChange, Interests, Message,
-    Protocol, Query, Service, Spec, Stack, Time, Traffic, Uuid, View, tag,
+    Batch, Command, Cx, Digest, Dir, Duration, Env, Event, Facility, Flow, GroupChange, Interests,
+    Message, Protocol, Query, Spec, Stack, Time, Traffic, Uuid, View,
 };
 use std::sync::Arc;
 
 /// A tagged identity; ordered like the numbers.
 pub(crate) fn tagged(n: u64) -> Uuid {
-    tag::tagged(n << 32, n, tag::REFERENCE_DIGESTS)
+    capabilities::tagged(n << 32, n, capabilities::REFERENCE_DIGESTS)
 }
 
 /// A view of the tagged members 1 to `n`.
@@ -32,7 +33,7 @@ struct Floor;
 impl Protocol for Floor {
     fn spec(&self) -> Spec {
         let interests = Interests { down: Traffic::Both, ..Interests::default() };
-        let provides: &[Service] = &[Service::Transport];
+        let provides: &[Facility] = &[Facility::Transport];
         Spec { name: "FLOOR", id: None, interests, provides, needs_below: &[], needs_above: &[] }
     }
 
@@ -69,7 +70,7 @@ struct Top;
 
 impl Protocol for Top {
     fn spec(&self) -> Spec {
-        let (provides, interests): (&[Service], _) = (&[], Interests::default());
+        let (provides, interests): (&[Facility], _) = (&[], Interests::default());
         Spec { name: "TOP", id: None, interests, provides, needs_below: &[], needs_above: &[] }
     }
 
@@ -129,7 +130,7 @@ impl Lone {
     /// Its application multicasts.
     pub(crate) fn cast(&mut self, bytes: usize) {
         let message = wire::Message::multicast(Body::bytes(vec![7u8; bytes]));
-        let send = rgroups::core::app::Send {
+        let send = rgroups::core::stack::app::SendRequest {
             op: None,
             message,
             try_only: false,
@@ -206,7 +207,7 @@ impl Lone {
 
     /// Everything of `of` up to here is gone, up to here delivered, and the highest received.
     pub(crate) fn window(&self, of: Uuid) -> (i64, i64, i64) {
-        use rgroups::core::event::{Answer, WindowKind};
+        use rgroups::core::stack::event::{Answer, WindowKind};
         let answers = self.stack.ask_all(&Query::Windows);
         let lists = answers.into_iter().filter_map(|a| match a {
             Answer::Windows(list) => Some(list),

@@ -3,7 +3,7 @@
 
 use super::*;
 use rgroups::core::wire::{DigestKind, Encode, RefDigest, View, ViewId, ViewKind};
-use rgroups_sim::history::What;
+use rgroups_sim::history::EventKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 crate::tests![
@@ -98,7 +98,7 @@ fn windows_go_on_where_their_senders_are() {
         let life = c.life(at);
         let mut given = BTreeSet::new();
         for f in c.history().facts.iter().filter(|f| f.life == life) {
-            if let What::Delivered { message, .. } = &f.what {
+            if let EventKind::Delivered { message, .. } = &f.what {
                 assert!(given.insert(*message), "{at} got {message:?} twice");
             }
         }

@@ -9,8 +9,8 @@ mod state;
 mod types;
 mod views;
 
-use rgroups::core::event::Answer;
 use rgroups::core::plan::StackPlan;
+use rgroups::core::stack::event::Answer;
 use rgroups::core::wire::header::{GmsHeader, GmsKind, Header, StableKind};
 use rgroups::core::wire::{Decode, Message, ProtId, SeqnoPair, ViewDigest};
 use rgroups::core::{Duration, Query, Uuid};

@@ -4,8 +4,8 @@
 
 use super::lone::{Lone, tagged, view_of};
 use super::*;
-use rgroups::core::attributes::ByteSize;
 use rgroups::core::protocols::stable::StableConfig;
+use rgroups::core::types::attributes::ByteSize;
 use rgroups::core::wire::{Encode, StablePayload};
 use rgroups::core::{Digest, View};
 

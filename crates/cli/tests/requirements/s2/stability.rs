@@ -2,10 +2,11 @@
 
 use super::lone::{Lone, tagged, view_of};
 use super::*;
+use rgroups::core::View;
 use rgroups::core::protocols::stable::StableConfig;
+use rgroups::core::types::attributes::ByteSize;
 use rgroups::core::wire::header::{NakAckHeader, StableHeader};
 use rgroups::core::wire::{Body, Changes, Encode, Flags, StablePayload};
-use rgroups::core::{View, attributes::ByteSize};
 
 crate::tests![
     a_report_of_the_last_view_is_counted_and_ignored => "S2-1", "S2-19";
@@ -158,7 +159,7 @@ fn all_reports_refer_to_the_view() {
         // To one member, whose address says that it understands it; never to the group.
         assert_eq!(k.message.dest.as_ref().and_then(|d| d.uuid()), Some(id(&c, &to)));
         assert!(k.message.has(Flags::NO_RELIABILITY));
-        assert!(rgroups::core::tag::refers_to_views(id(&c, &to)));
+        assert!(rgroups::core::types::capabilities::refers_to_views(id(&c, &to)));
         match (stable(&k.message), payload) {
             (Some(StableKind::Gossip), StablePayload::Report(_)) => assert_eq!(to, "A"),
             (Some(StableKind::Stability), StablePayload::Vector { .. }) => {}

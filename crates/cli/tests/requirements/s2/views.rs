@@ -2,8 +2,10 @@
 
 use super::*;
 use rgroups::core::wire::header::NakAckHeader;
-use rgroups::core::wire::{self, DigestKind, JoinRsp};
-use rgroups_sim::history::{MessageId, What};
+use rgroups::core::wire::{
+    DigestKind, JoinRsp, {self},
+};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::payload;
 use std::collections::BTreeMap;
 
@@ -75,7 +77,7 @@ fn a_joiner_begins_where_its_answer_says() {
         .iter()
         .filter(|f| f.life == life)
         .filter_map(|f| match &f.what {
-            What::Delivered { message, from, .. } if *from == a => Some(numbers[message]),
+            EventKind::Delivered { message, from, .. } if *from == a => Some(numbers[message]),
             _ => None,
         })
         .collect();

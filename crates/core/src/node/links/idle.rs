@@ -4,7 +4,7 @@ use super::super::link::{Down, LinkEvent};
 use super::super::out::Out;
 use super::{Links, Sink};
 use crate::Time;
-use crate::net::ConnId;
+use crate::stack::net::ConnId;
 use core::net::SocketAddr;
 
 impl Links {

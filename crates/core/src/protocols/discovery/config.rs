@@ -1,7 +1,7 @@
 //! What can be configured of discovery, by JGroups' names.
 
 use crate::attributes;
-use crate::bind_addr::BindAddr;
+use crate::types::bind_addr::BindAddr;
 use crate::wire::{PingData, ProtId};
 use alloc::format;
 use alloc::string::String;

@@ -2,9 +2,11 @@
 //! members.
 
 use super::{Asked, Discovery, DiscoveryKind, Role};
-use crate::net::{NetOp, without_scope};
+use crate::stack::net::{NetOp, without_scope};
 use crate::wire::header::{Header, PingHeader, PingKind};
-use crate::wire::{self, Address, Body, Decoded, Flags, PingData, Reader};
+use crate::wire::{
+    Address, Body, Decoded, Flags, PingData, Reader, {self},
+};
 use crate::{Cx, Message, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::string::String;

@@ -5,25 +5,25 @@
 //! nothing: that a record may be stale, and whom to ask to join, is the business of GMS. Answers
 //! state the role of this member in the installed view, never a remembered one.
 
+mod address_lookup;
 mod config;
-mod hunt;
 mod messages;
 
 pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
-use crate::net::NetEvent;
+use crate::stack::net::NetEvent;
 use crate::wire::header::{Header, PingHeader, PingKind};
 use crate::wire::{Address, PingData};
 use crate::{
-    Answer, Batch, Cx, Dir, DropReason, Event, Flow, Found, Group, Interests, Message, Protocol,
-    Purpose, Query, Service, Spec, Time, TimerKey, Uuid, View,
+    Answer, Batch, Cx, Dir, DropReason, Event, Facility, Flow, Found, Group, Interests, Message,
+    Protocol, Purpose, Query, Spec, Time, TimerKey, Uuid, View,
 };
+use address_lookup::AddressLookup;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use config::Common;
 use core::net::SocketAddr;
 use core::time::Duration;
-use hunt::Hunt;
 
 /// The wait of a joiner is over.
 const JOIN_OVER: TimerKey = TimerKey(1);
@@ -66,7 +66,7 @@ pub struct Discovery {
     askers: BTreeMap<Uuid, Option<Vec<Uuid>>>,
     /// Until when answers are reported for a purpose other than joining.
     curious: BTreeMap<Purpose, Time>,
-    hunt: Hunt,
+    hunt: AddressLookup,
     /// Addresses outside the configured list that members were at, oldest first.
     dynamic_hosts: VecDeque<SocketAddr>,
     /// Members of the last view.
@@ -123,7 +123,7 @@ impl Discovery {
             led: false,
             askers: BTreeMap::new(),
             curious: BTreeMap::new(),
-            hunt: Hunt::default(),
+            hunt: AddressLookup::default(),
             dynamic_hosts: VecDeque::new(),
             members: Vec::new(),
             counters: Counters::default(),
@@ -360,8 +360,8 @@ impl Protocol for Discovery {
             name: self.kind.name(),
             id: Some(self.kind.id()),
             interests: Interests { events: true, ..Interests::default() },
-            provides: &[Service::Discovery],
-            needs_below: &[Service::Transport],
+            provides: &[Facility::Discovery],
+            needs_below: &[Facility::Transport],
             needs_above: &[],
         }
     }
@@ -403,7 +403,7 @@ impl Protocol for Discovery {
                 }
                 Flow::Stop
             }
-            (Dir::Up, Event::NobodyAt(at)) => {
+            (Dir::Up, Event::ConnectionRefused(at)) => {
                 self.nobody_at(*at, cx);
                 Flow::Stop
             }
@@ -483,5 +483,3 @@ impl Protocol for Discovery {
 
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod wire_tests;

@@ -7,12 +7,12 @@
 //! excludes anybody itself.
 
 use super::report_suspects;
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Header, Message as WireMessage, ProtId};
 use crate::{
-    Batch, Cx, Dir, Event, Evidence, Flow, Message, Row, RowFlow, Suspicion, Time, TimerKey, Trace,
-    Uuid, attributes,
+    Batch, Cx, Dir, Event, Evidence, Flow, Message, MessageRun, RunFlow, Suspicion, Time, TimerKey,
+    Trace, Uuid, attributes,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -137,9 +137,9 @@ impl Protocol for FdAll3 {
                 patient_timers: true,
                 ..Interests::default()
             },
-            provides: &[Service::FailureDetection],
-            needs_below: &[Service::Transport],
-            needs_above: &[Service::Membership],
+            provides: &[Facility::FailureDetection],
+            needs_below: &[Facility::Transport],
+            needs_above: &[Facility::Membership],
         }
     }
 
@@ -152,21 +152,21 @@ impl Protocol for FdAll3 {
         Flow::Pass
     }
 
-    fn row_down(&mut self, _row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
+    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         self.multicast_since_tick = true;
-        RowFlow::Pass
+        RunFlow::Pass
     }
 
-    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
+    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         self.alive(row.src, cx);
-        RowFlow::Pass
+        RunFlow::Pass
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         if !batch.messages().iter().all(is_resent) {
             self.alive(batch.src, cx);
         }
-        if batch.marks().meets(crate::batch::Marks::of(ProtId::FD_ALL3)) {
+        if batch.marks().meets(crate::types::batch::Marks::of(ProtId::FD_ALL3)) {
             let before = batch.len();
             batch.retain(|m| m.headers.get(ProtId::FD_ALL3).is_none());
             self.heartbeats_received += (before - batch.len()) as u64;
@@ -212,7 +212,7 @@ impl Protocol for FdAll3 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::{Solo, id, view};
+    use crate::testing::solo::{Solo, id, view};
     use alloc::boxed::Box;
     use core::time::Duration;
 

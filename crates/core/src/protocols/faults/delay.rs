@@ -3,7 +3,7 @@
 //! With a spread of 0 the order is kept; with a spread, messages may overtake each other, as in a
 //! network.
 
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, SendRefusal, Time, TimerKey, attributes};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -69,7 +69,7 @@ impl Protocol for Delay {
             name: "DELAY",
             id: None,
             interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Service::Faults],
+            provides: &[Facility::Faults],
             needs_below: &[],
             needs_above: &[],
         }
@@ -121,7 +121,7 @@ impl Protocol for Delay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::Solo;
+    use crate::testing::solo::Solo;
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 

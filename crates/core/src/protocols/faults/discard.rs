@@ -3,7 +3,7 @@
 //! Stands above the transport as a rule; what it drops there the reliable protocols repair. The
 //! member's own looped-back messages pass unless `excludes_self` is off.
 
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 
 attributes! {
@@ -42,7 +42,7 @@ impl Protocol for Discard {
             name: "DISCARD",
             id: None,
             interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Service::Faults],
+            provides: &[Facility::Faults],
             needs_below: &[],
             needs_above: &[],
         }
@@ -85,7 +85,7 @@ impl Protocol for Discard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::Solo;
+    use crate::testing::solo::Solo;
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 

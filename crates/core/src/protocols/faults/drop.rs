@@ -1,8 +1,8 @@
 //! DROP: loses the messages of certain protocols. In JGroups a program gives it filters; here they are
 //! names of protocols, so that a file can say it too.
 
-use crate::attributes::AttrValue;
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::types::attributes::AttrValue;
 use crate::wire::ProtId;
 use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 use alloc::string::String;
@@ -72,7 +72,7 @@ impl Protocol for Drop {
             name: "DROP",
             id: None,
             interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Service::Faults],
+            provides: &[Facility::Faults],
             needs_below: &[],
             needs_above: &[],
         }
@@ -112,7 +112,7 @@ impl Protocol for Drop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::Solo;
+    use crate::testing::solo::Solo;
     use crate::wire::header::{RsvpHeader, RsvpKind};
     use crate::wire::{Body, Header, Message as WireMessage};
     use alloc::boxed::Box;

@@ -1,6 +1,6 @@
 //! DUPL: copies of messages, as a network that delivers packets twice makes them.
 
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, attributes};
 
 attributes! {
@@ -49,7 +49,7 @@ impl Protocol for Dupl {
             name: "DUPL",
             id: None,
             interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Service::Faults],
+            provides: &[Facility::Faults],
             needs_below: &[],
             needs_above: &[],
         }
@@ -78,7 +78,7 @@ impl Protocol for Dupl {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::{Solo, id};
+    use crate::testing::solo::{Solo, id};
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 

@@ -1,6 +1,6 @@
 //! SHUFFLE: hands messages on in another order, as a network with several paths does.
 
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::{Batch, Cx, Flow, Message, SendRefusal, TimerKey, attributes};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -62,7 +62,7 @@ impl Protocol for Shuffle {
             name: "SHUFFLE",
             id: None,
             interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[Service::Faults],
+            provides: &[Facility::Faults],
             needs_below: &[],
             needs_above: &[],
         }
@@ -123,7 +123,7 @@ impl Protocol for Shuffle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::{Solo, id};
+    use crate::testing::solo::{Solo, id};
     use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 

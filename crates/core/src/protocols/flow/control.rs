@@ -4,20 +4,21 @@
 //! by the stop of the stack; the application hears after one second who it is waiting for.
 
 use super::credits::Account;
-use super::debtors::{Debtors, REMIND};
 use super::grants::multicasts_wait;
-use super::line::{Class, Line, Waiting};
+use super::send_queue::{Class, SendQueue, Waiting};
 use super::shares::REVIEW;
+use super::slow_receivers::{REMIND, SlowReceivers};
 use super::whole::{RefusedWhole, fragment_of};
 use super::{FlowSettings, SlowMember};
-use crate::event::Rest;
 use crate::protocols::stable::who_holds_back;
-use crate::trace::Admitted;
+use crate::stack::event::Outstanding;
+use crate::stack::trace::Admitted;
+use crate::types::capabilities;
 use crate::wire::{Flags, Hints, ProtId};
 use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Pool,
-    Protocol, Query, Row, RowFlow, SendRefusal, Service, Spec, TimerKey, Trace, Traffic, Uuid,
-    View, tag,
+    Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message,
+    MessageRun, Pool, Protocol, Query, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid,
+    View,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -47,7 +48,7 @@ pub struct FlowControl {
     /// Exactly the members of the view, this one included.
     pub(super) accounts: BTreeMap<Uuid, Account>,
     /// Lines where something waits, by destination; `None` is the line of multicasts.
-    pub(super) lines: BTreeMap<Option<Uuid>, Line>,
+    pub(super) lines: BTreeMap<Option<Uuid>, SendQueue>,
     /// Payload bytes and messages in all lines.
     pub(super) waiting_bytes: u64,
     pub(super) waiting_messages: u64,
@@ -56,7 +57,7 @@ pub struct FlowControl {
     pub(super) window_full: bool,
     pub(super) refused: RefusedWhole,
     /// Who gives no credit, if that is to have consequences.
-    pub(super) debtors: Option<Debtors>,
+    pub(super) debtors: Option<SlowReceivers>,
     pub(super) counters: Counters,
 }
 
@@ -74,10 +75,10 @@ pub(super) struct Counters {
 
 impl Protocol for FlowControl {
     fn spec(&self) -> Spec {
-        let (name, traffic, provides): (_, _, &'static [Service]) = match self.pool {
-            Pool::Unicast => ("UFC", Traffic::Unicast, &[Service::UnicastCredits]),
+        let (name, traffic, provides): (_, _, &'static [Facility]) = match self.pool {
+            Pool::Unicast => ("UFC", Traffic::Unicast, &[Facility::UnicastCredits]),
             Pool::Multicast | Pool::Exempt | Pool::Ordered => {
-                ("MFC", Traffic::Multicast, &[Service::MulticastCredits])
+                ("MFC", Traffic::Multicast, &[Facility::MulticastCredits])
             }
         };
         Spec {
@@ -91,7 +92,7 @@ impl Protocol for FlowControl {
                 ..Interests::default()
             },
             provides,
-            needs_below: &[Service::Membership, Service::ReliableUnicast],
+            needs_below: &[Facility::Membership, Facility::ReliableUnicast],
             needs_above: &[],
         }
     }
@@ -102,7 +103,7 @@ impl Protocol for FlowControl {
             self.refuse_line(dest, &SendRefusal::Closed, cx);
         }
         self.accounts.clear();
-        self.debtors = Debtors::new(&self.settings);
+        self.debtors = SlowReceivers::new(&self.settings);
         self.window_full = false;
     }
 
@@ -145,17 +146,17 @@ impl Protocol for FlowControl {
         Flow::Stop
     }
 
-    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.charge_row(row, cx)
+    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.charge_run(row, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         self.take_batch(batch, cx);
     }
 
-    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.count_row(row, cx);
-        RowFlow::Pass
+    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.count_run(row, cx);
+        RunFlow::Pass
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -206,13 +207,15 @@ impl Protocol for FlowControl {
 
     fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
         match q {
-            Query::Room { dest, oob, bytes } if dest.is_some() == (self.pool == Pool::Unicast) => {
+            Query::SendCapacity { dest, oob, bytes }
+                if dest.is_some() == (self.pool == Pool::Unicast) =>
+            {
                 let class = if *oob { Class::Oob } else { Class::Regular };
-                Some(Answer::Room(self.room(*dest, class, *bytes as u64, group.local)))
+                Some(Answer::SendCapacity(self.room(*dest, class, *bytes as u64, group.local)))
             }
             Query::Unsent if self.waiting_messages > 0 => {
                 let by = self.all_blockers(group.local).collect();
-                Some(Answer::Rest(Rest { count: self.waiting_messages, by }))
+                Some(Answer::Outstanding(Outstanding { count: self.waiting_messages, by }))
             }
             Query::Queued(filter) => {
                 filter.answer(self.lines.get(&filter.dest)?.all().map(|w| &w.msg))
@@ -221,7 +224,7 @@ impl Protocol for FlowControl {
                 let one = |(m, a): (&Uuid, &Account)| self.gauge(*m, a, group.local);
                 Some(Answer::Credits(self.accounts.iter().map(one).collect()))
             }
-            Query::SendPatience(pool)
+            Query::SendTimeout(pool)
                 if *pool == self.pool && self.settings.slow == SlowMember::Fail =>
             {
                 Some(Answer::Patience(self.settings.slow_timeout))
@@ -269,7 +272,7 @@ impl FlowControl {
             epoch: 0,
             window_full: false,
             refused: RefusedWhole::default(),
-            debtors: Debtors::new(&settings),
+            debtors: SlowReceivers::new(&settings),
             counters: Counters::default(),
         }
     }
@@ -335,12 +338,12 @@ impl FlowControl {
         }
         self.put_back(dest, line, cx);
         if was_full && moved {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 
     /// Keeps the line if anything waits in it, else its blocking is over.
-    pub(super) fn put_back(&mut self, dest: Option<Uuid>, line: Line, cx: &mut Cx<'_>) {
+    pub(super) fn put_back(&mut self, dest: Option<Uuid>, line: SendQueue, cx: &mut Cx<'_>) {
         if line.is_empty() {
             self.counters.blocked_time += cx.now.since(line.blocked_since);
             let pool = self.pool;
@@ -495,19 +498,19 @@ impl FlowControl {
                 line.reported_unowned = true;
             }
             if op.is_some() || !unowned_told {
-                cx.tell(AppEvent::Blocked { op, by: by.clone(), since });
+                cx.notify_app(AppEvent::Blocked { op, by: by.clone(), since });
             }
         }
     }
 
     fn rearm(&mut self, cx: &mut Cx<'_>) {
         self.watch_debtors(cx);
-        let due = |line: &Line| {
+        let due = |line: &SendQueue| {
             let asks = Class::ALL.into_iter().filter_map(|c| line.ask_at(c));
             let reports = line.heads().filter(|w| !w.reported).map(|w| w.head_since + REPORT_AFTER);
             asks.chain(reports).min()
         };
-        let excluded = self.debtors.as_ref().and_then(Debtors::next);
+        let excluded = self.debtors.as_ref().and_then(SlowReceivers::next);
         match self.lines.values().filter_map(due).chain(excluded).min() {
             Some(at) if cx.armed(TICK) != Some(at) => cx.arm(TICK, at),
             Some(_) => {}
@@ -527,7 +530,7 @@ impl FlowControl {
         for m in view.members.iter().copied() {
             if !self.accounts.contains_key(&m) {
                 self.epoch = self.epoch.wrapping_add(1);
-                let floored = tag::is_rgroups(local) && tag::is_rgroups(m);
+                let floored = capabilities::is_rgroups(local) && capabilities::is_rgroups(m);
                 let account = Account::new(&self.settings.terms, self.epoch, floored);
                 self.accounts.insert(m, account);
             }

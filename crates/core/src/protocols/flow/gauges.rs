@@ -2,13 +2,19 @@
 
 use super::control::{FlowControl, loops_back};
 use super::credits::Account;
-use super::line::{Class, Line};
+use super::send_queue::{Class, SendQueue};
 use crate::Uuid;
-use crate::event::{CreditAccount, Room};
+use crate::stack::event::{CreditAccount, SendCapacity};
 use alloc::vec::Vec;
 
 impl FlowControl {
-    pub(super) fn room(&self, dest: Option<Uuid>, class: Class, length: u64, local: Uuid) -> Room {
+    pub(super) fn room(
+        &self,
+        dest: Option<Uuid>,
+        class: Class,
+        length: u64,
+        local: Uuid,
+    ) -> SendCapacity {
         let max = self.settings.max_blocked;
         let line = self.lines.get(&dest);
         let credit = self.targets(dest, true, local).map(|(_, a)| a.out.balance()).min();
@@ -16,7 +22,7 @@ impl FlowControl {
         let lacking = self.limiters(dest, true, length, local);
         let stands_still = self.window_full && dest.is_none();
         let immediate = next && lacking.is_empty() && !stands_still;
-        Room {
+        SendCapacity {
             line_open: line.is_none() || !self.is_full(),
             immediate,
             credit: if next { credit.unwrap_or(u64::MAX) } else { 0 },
@@ -32,7 +38,7 @@ impl FlowControl {
 
     pub(super) fn gauge(&self, peer: Uuid, a: &Account, local: Uuid) -> CreditAccount {
         let dest = self.line_of(peer);
-        let waiting = self.lines.get(&dest).into_iter().flat_map(Line::all);
+        let waiting = self.lines.get(&dest).into_iter().flat_map(SendQueue::all);
         let waiting = waiting.filter(|w| loops_back(w) || peer != local);
         let heads = self.heads_cost(dest, peer, a, local);
         CreditAccount {

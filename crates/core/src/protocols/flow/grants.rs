@@ -3,12 +3,14 @@
 
 use super::control::{FlowControl, RESYNC};
 use super::credits::{Account, Transit};
-use crate::batch::Marks;
-use crate::event::{WindowGauge, WindowKind};
-use crate::wire::{self, Body, Flags, Header, ProtId, header::FcHeader};
-use crate::{
-    Answer, Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trace, Uuid, tag,
+use crate::stack::event::{WindowGauge, WindowKind};
+use crate::types::batch::Marks;
+use crate::types::capabilities;
+use crate::wire::header::FcHeader;
+use crate::wire::{
+    Body, Flags, Header, ProtId, {self},
 };
+use crate::{Answer, Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trace, Uuid};
 use alloc::vec::Vec;
 
 impl FlowControl {
@@ -33,7 +35,7 @@ impl FlowControl {
             let length = m.wire.length() as u64;
             if m.has(Flags::NO_FC) || (has_controls && FlowControl::is_exempt(m)) {
                 // JGroups' UFC charges what its MFC sends above it.
-                let charged = !tag::is_rgroups(src) && !m.has(Flags::NO_FC);
+                let charged = !capabilities::is_rgroups(src) && !m.has(Flags::NO_FC);
                 if charged {
                     absorbed += length;
                 }
@@ -113,7 +115,7 @@ impl FlowControl {
         }
         self.send_control(m, FcHeader::Replenish, bytes, cx);
         #[cfg(feature = "mutants")]
-        if cx.mutant(crate::mutants::Mutant::CreditsGrantedTwice) {
+        if cx.mutant(crate::stack::mutants::Mutant::CreditsGrantedTwice) {
             self.send_control(m, FcHeader::Replenish, bytes, cx);
         }
         false

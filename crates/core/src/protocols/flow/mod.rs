@@ -2,20 +2,18 @@
 //!
 //! MFC (multicasts) and UFC (unicasts) are one layer, [`FlowControl`], with different targets. A
 //! message costs its length at every target's account ([`credits`]); without credit it waits in a
-//! line ([`line`]). Receivers grant what their application has consumed. Nothing here ever drops a
+//! line ([`send_queue`]). Receivers grant what their application has consumed. Nothing here ever drops a
 //! message: what cannot be sent is refused before it has a sequence number.
 
 mod control;
 mod credits;
-#[cfg(test)]
-mod credits_tests;
-mod debtors;
 mod gauges;
 mod grants;
-mod line;
 mod refusing;
-mod rows;
+mod runs;
+mod send_queue;
 mod shares;
+mod slow_receivers;
 #[cfg(test)]
 mod tests;
 mod whole;
@@ -25,7 +23,7 @@ pub use control::FlowControl;
 pub(crate) use whole::{RefusedWhole, fragment_of};
 
 use crate::Pool;
-use crate::attributes::{AttrValue, ByteSize};
+use crate::types::attributes::{AttrValue, ByteSize};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;

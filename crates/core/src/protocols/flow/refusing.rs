@@ -1,7 +1,7 @@
 //! What leaves a line without being sent: for a view, or because its call has ended.
 
 use super::FlowControl;
-use super::line::Waiting;
+use super::send_queue::Waiting;
 use crate::{Cx, Dir, Event, OpId, SendRefusal, Uuid, Withdrawal};
 use alloc::vec::Vec;
 
@@ -20,7 +20,7 @@ impl FlowControl {
             }
         }
         if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 
@@ -34,7 +34,7 @@ impl FlowControl {
         }
         self.put_back(dest, line, cx);
         if was_full {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 
@@ -58,7 +58,7 @@ impl FlowControl {
             }
         }
         if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 }

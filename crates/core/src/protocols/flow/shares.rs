@@ -1,7 +1,8 @@
 //! After a socket was overrun, each sender has credit for its share of it (decision 046).
 
 use super::control::FlowControl;
-use crate::{Cx, Duration, TimerKey, Uuid, tag};
+use crate::types::capabilities;
+use crate::{Cx, Duration, TimerKey, Uuid};
 use alloc::vec::Vec;
 
 /// Who has sent nothing since the last time gets all its credit again.
@@ -17,8 +18,10 @@ impl FlowControl {
     /// keep all their credit: they would wait for `max_block_time` before they ask.
     pub(super) fn share_out(&mut self, bytes: u64, cx: &mut Cx<'_>) {
         let share = (bytes / self.accounts.len().max(1) as u64).max(LEAST);
-        for (_, a) in
-            self.accounts.iter_mut().filter(|(m, _)| **m != cx.local() && tag::is_rgroups(**m))
+        for (_, a) in self
+            .accounts
+            .iter_mut()
+            .filter(|(m, _)| **m != cx.local() && capabilities::is_rgroups(**m))
         {
             a.inc.confine(share, cx.now + LASTS, &self.settings.terms);
         }

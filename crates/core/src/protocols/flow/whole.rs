@@ -1,7 +1,9 @@
 //! A message that was cut is refused or sent whole: when its first fragment is refused, the others,
 //! which follow at once, go the same way.
 
-use crate::wire::{self, Header, ProtId};
+use crate::wire::{
+    Header, ProtId, {self},
+};
 use crate::{Cx, Message, SendRefusal};
 
 /// The message that was refused last, as long as fragments of it may follow.

@@ -7,11 +7,14 @@
 //! will never arrive is discarded once the stream that carried it is interrupted (decision 060).
 
 use super::add;
-use crate::event::StreamPosition;
 use crate::protocols::reliable::{connection_id, sequence_number, take_number};
+use crate::stack::event::StreamPosition;
+use crate::types::capabilities;
 use crate::wire::header::FragHeader;
-use crate::wire::{self, Body, Decode, Flags, Reader};
-use crate::{Consumed, DropReason, Message, Pool, Uuid, tag};
+use crate::wire::{
+    Body, Decode, Flags, Reader, {self},
+};
+use crate::{Consumed, DropReason, Message, Pool, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -77,7 +80,7 @@ impl Route {
             None => StreamPosition::Unicast { of: src, conn_id: connection_id(m)? },
         };
         let fixed = sequencer.is_none() && matches!(position, StreamPosition::Multicast { .. });
-        (fixed || tag::is_rgroups(src)).then_some(Self { position, sequencer })
+        (fixed || capabilities::is_rgroups(src)).then_some(Self { position, sequencer })
     }
 
     /// Out-of-band fragments can arrive after later ones.
@@ -336,7 +339,7 @@ impl Assembler {
 /// sender's forwards can overtake each other when the sequencer changes.
 fn arrives_in_order(src: Uuid, m: &Message) -> bool {
     match m.ordered {
-        Some(_) => tag::is_rgroups(src),
+        Some(_) => capabilities::is_rgroups(src),
         None => !m.has(Flags::OOB) && sequence_number(m).is_some(),
     }
 }

@@ -15,12 +15,15 @@ mod split;
 #[cfg(test)]
 mod tests;
 
-use crate::attributes::ByteSize;
-use crate::batch::Marks;
-use crate::wire::{self, Header, Hints, ProtId};
+use crate::stack::size;
+use crate::types::attributes::ByteSize;
+use crate::types::batch::Marks;
+use crate::wire::{
+    Header, Hints, ProtId, {self},
+};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Group, Interests, Message, Protocol,
-    Query, Row, RowFlow, SendRefusal, SendToken, Service, Spec, Traffic, size,
+    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, Message,
+    MessageRun, Protocol, Query, RunFlow, SendRefusal, SendToken, Spec, Traffic,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -102,7 +105,7 @@ impl Frag2 {
         }
         batch.replace(out);
         for c in settled {
-            cx.settle(c);
+            cx.mark_consumed(c);
         }
     }
 }
@@ -119,8 +122,8 @@ impl Protocol for Frag2 {
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[Service::Fragmentation],
-            needs_below: &[Service::ReliableMulticast, Service::ReliableUnicast],
+            provides: &[Facility::Fragmentation],
+            needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
             needs_above: &[],
         }
     }
@@ -131,7 +134,7 @@ impl Protocol for Frag2 {
         }
         self.own.clear();
         for c in self.assembler.clear() {
-            cx.settle(c);
+            cx.mark_consumed(c);
         }
     }
 
@@ -165,8 +168,8 @@ impl Protocol for Frag2 {
         Flow::Stop
     }
 
-    fn row_down(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
-        if row.longest() <= self.frag_size { RowFlow::Pass } else { RowFlow::Apart }
+    fn run_down(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        if row.longest() <= self.frag_size { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
@@ -191,7 +194,7 @@ impl Protocol for Frag2 {
             let mut settled = self.assembler.retain(|m| view.contains(m));
             settled.extend(self.assembler.merge(|m| view.reunites(local, m)));
             for c in settled {
-                cx.settle(c);
+                cx.mark_consumed(c);
             }
             if !view.contains(local) {
                 self.own.clear();
@@ -218,14 +221,14 @@ impl Protocol for Frag2 {
         let mut settled = self.assembler.sweep(arrived);
         settled.extend(self.assembler.discard_interrupted(interrupted));
         for c in settled {
-            cx.settle(c);
+            cx.mark_consumed(c);
         }
     }
 
     fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
         if let Some(serial) = what.reassembled {
             for c in self.assembler.taken(what.from, serial) {
-                cx.settle(c);
+                cx.mark_consumed(c);
             }
         }
     }
@@ -233,7 +236,7 @@ impl Protocol for Frag2 {
     fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
         match q {
             Query::FragmentSize => Some(Answer::Bytes(self.frag_size as u64)),
-            Query::Carries => Some(Answer::Bytes(size::LARGEST)),
+            Query::MaxPayload => Some(Answer::Bytes(size::LARGEST)),
             Query::Reassembling(m) => Some(Answer::Bytes(self.assembler.bytes_of(*m))),
             Query::HalfReceived => Some(Answer::HalfReceived(self.assembler.half_received())),
             _ => None,

@@ -1,11 +1,11 @@
 //! Fragmentation must not be noticed, except by memory and packet sizes.
 
 use super::*;
-use crate::attributes::ByteSize;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
-use crate::testkit::{Solo, id, view};
-use crate::testkit_cluster::{Cluster, tagged};
+use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::solo::{Solo, id, view};
+use crate::types::attributes::ByteSize;
 use crate::wire::header::{FragHeader, UnicastHeader};
 use crate::wire::{Body, Flags};
 use crate::{OpId, Pool, Rng, Time, Uuid};

@@ -5,16 +5,14 @@
 //! multicasts it, then answers the joiners: nobody can be in a view that its creator has not got.
 
 use super::member::Windows;
-use super::payload;
 use super::requests::NextView;
 use super::synchrony::{is_synchronous, unnumbered};
-use super::{ACKS, BUNDLE, Gms, Role};
-use crate::protocols::suspensions::Suspension;
+use super::{ACKS, BUNDLE, Gms, Role, payload};
+use crate::types::capabilities;
+use crate::types::suspensions::Suspension;
 use crate::wire::header::GmsHeader;
 use crate::wire::{Address, Flags, SeqnoPair};
-use crate::{
-    Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Uuid, View, ViewId, tag,
-};
+use crate::{Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Uuid, View, ViewId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -312,7 +310,7 @@ impl Gms {
             let Some(acting) = acting else { continue };
             if acting == local {
                 self.let_go(m, cx);
-            } else if tag::is_rgroups(acting) {
+            } else if capabilities::is_rgroups(acting) {
                 cx.send_down(payload::leave_request(acting, m));
             } else {
                 others.push(m);

@@ -3,7 +3,8 @@
 //! LEAVE_RSP is unreliable. A leaver that misses it asks again, which only helps while a member is left
 //! to answer. So a member does not finish its own leave while an answer is unacknowledged.
 
-use crate::{Time, Uuid, View, tag};
+use crate::types::capabilities;
+use crate::{Time, Uuid, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -19,7 +20,7 @@ pub(super) struct Dismissals {
 impl Dismissals {
     /// Records an answer to `leaver`, which waits for one until `waits_until`.
     pub(super) fn answered(&mut self, leaver: Uuid, waits_until: Time) {
-        if tag::is_rgroups(leaver) && !self.acknowledged.contains(&leaver) {
+        if capabilities::is_rgroups(leaver) && !self.acknowledged.contains(&leaver) {
             self.unacknowledged.insert(leaver, waits_until);
         }
     }

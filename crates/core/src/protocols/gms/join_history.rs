@@ -1,7 +1,7 @@
 //! What a joiner has heard and tried: for its decisions, and for the words in which a join that
 //! fails, or that ends alone, is explained.
 
-use crate::event::Found;
+use crate::stack::event::Found;
 use crate::{Answer, Cx, Query, Time, Uuid};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

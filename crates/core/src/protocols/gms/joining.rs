@@ -8,9 +8,11 @@
 
 use super::join_history::label;
 use super::member::Windows;
-use super::payload::{self, JoinAnswer};
+use super::payload::{
+    JoinAnswer, {self},
+};
 use super::{Gms, JOIN, Role};
-use crate::event::Found;
+use crate::stack::event::Found;
 use crate::wire::SeqnoPair;
 use crate::{
     AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Purpose, Time, Trace, Uuid, View,
@@ -165,7 +167,7 @@ impl Gms {
     fn fail(&mut self, reason: String, cx: &mut Cx<'_>) {
         self.reset(cx);
         self.enter(Role::Idle, cx);
-        cx.tell(AppEvent::ConnectFailed { reason: reason.into() });
+        cx.notify_app(AppEvent::ConnectFailed { reason: reason.into() });
     }
 
     /// There is no group that lets us in: a new one begins here, unless that is not wanted.
@@ -188,7 +190,7 @@ impl Gms {
     fn found_group(&mut self, cx: &mut Cx<'_>) {
         cx.disarm(JOIN);
         let local = cx.local();
-        cx.tell(AppEvent::Founded { how: self.join.in_words(cx).into() });
+        cx.notify_app(AppEvent::Founded { how: self.join.in_words(cx).into() });
         let digest: Digest = [(local, SeqnoPair::default())].into_iter().collect();
         let view = Arc::new(View::new(0, local, [local]));
         self.install(view, Windows::Set(digest), None, cx);

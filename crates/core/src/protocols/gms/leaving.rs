@@ -7,9 +7,12 @@
 //! other leavers stays until they acknowledge it, because it may be the last that can (decision 057). After
 //! [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the driver stops the stack.
 
-use super::payload::{self, LeaveNotice};
+use super::payload::{
+    LeaveNotice, {self},
+};
 use super::{Gms, LEAVE, Role};
-use crate::{Answer, AppEvent, Cx, DropReason, Message, Query, Time, Uuid, tag};
+use crate::types::capabilities;
+use crate::{Answer, AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -182,7 +185,7 @@ impl Gms {
     /// `leaver` has asked again. If it is waiting for this member, tells it to keep waiting.
     pub(super) fn report_queued(&self, leaver: Uuid, cx: &mut Cx<'_>) {
         let finishing = matches!(self.role, Role::Leaving(Leave { step: Step::FinishingView, .. }));
-        if tag::is_rgroups(leaver) && (finishing || self.acts(cx.local())) {
+        if capabilities::is_rgroups(leaver) && (finishing || self.acts(cx.local())) {
             cx.send_down(LeaveNotice::Queued.to(leaver));
         }
     }
@@ -215,7 +218,7 @@ impl Gms {
                 acknowledge(src, cx);
                 let reason = "the coordinator let this member go at the request of one that waited \
                               too long for credit";
-                cx.tell(AppEvent::Rejoining { reason: reason.into() });
+                cx.notify_app(AppEvent::Rejoining { reason: reason.into() });
             }
             Role::Idle
             | Role::Discovering
@@ -271,7 +274,7 @@ impl Gms {
 /// This member may be the only one that knows of those, and PRIMARY would count them as crashes.
 fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
     let request = match cx.ask_above(&Query::Resigned) {
-        Some(Answer::Members(resigned)) if !resigned.is_empty() && tag::votes(to) => {
+        Some(Answer::Members(resigned)) if !resigned.is_empty() && capabilities::votes(to) => {
             payload::leave_with_resigned(to, cx.local(), &resigned)
         }
         _ => plain(to, cx.local()),
@@ -281,7 +284,7 @@ fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
 
 /// Tells `to` that this member needs no further answer. Java members are not told.
 fn acknowledge(to: Uuid, cx: &mut Cx<'_>) {
-    if to != cx.local() && tag::is_rgroups(to) {
+    if to != cx.local() && capabilities::is_rgroups(to) {
         cx.send_down(LeaveNotice::Acknowledged.to(to));
     }
 }

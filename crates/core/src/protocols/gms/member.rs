@@ -1,14 +1,17 @@
 //! What every member does with views: takes those that are newer and contain it, installs them,
 //! acknowledges them, and helps whoever has missed one.
 
-use super::curiosity::Curiosity;
 use super::last_merge::may_hide_a_merge;
-use super::payload::{self, Announced, Misfit};
+use super::payload::{
+    Announced, Misfit, {self},
+};
+use super::view_recovery::ViewRecovery;
 use super::{CURIOUS, Gms, MAX_EXCLUDED, Role};
-#[cfg(feature = "mutants")]
-use crate::mutants::Mutant;
 use crate::protocols::reliable::multicast_number;
-use crate::{Cx, Digest, Dir, DropReason, Event, GroupChange, Message, Time, Uuid, View, tag};
+#[cfg(feature = "mutants")]
+use crate::stack::mutants::Mutant;
+use crate::types::capabilities;
+use crate::{Cx, Digest, Dir, DropReason, Event, GroupChange, Message, Time, Uuid, View};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -57,7 +60,7 @@ fn continues_another(view: &View, ours: &View) -> bool {
     let common = || view.members.iter().filter(|m| ours.contains(**m));
     let in_our_order = ours.members.iter().filter(|m| view.contains(**m)).eq(common());
     let follows = ours.contains(view.coordinator()) && in_our_order;
-    !view.is_merge() && tag::is_rgroups(view.id.creator) && !follows
+    !view.is_merge() && capabilities::is_rgroups(view.id.creator) && !follows
 }
 
 impl Gms {
@@ -205,7 +208,7 @@ impl Gms {
         self.counters.views += 1;
         self.highest_id = self.highest_id.max(view.id.id);
         self.view_asked_at = None;
-        self.curiosity = Curiosity::default();
+        self.curiosity = ViewRecovery::default();
         cx.disarm(CURIOUS);
         if self.acks.as_ref().is_some_and(|a| a.view != view.id) {
             self.end_round(cx);

@@ -106,7 +106,7 @@ pub(super) fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::{id, view};
+    use crate::testing::solo::{id, view};
 
     fn report(m: u64, n: u64, members: &[u64]) -> (Uuid, View) {
         (id(m), View::clone(&view(n, members)))

@@ -5,11 +5,12 @@
 //! Whoever does not answer is left out and merged in a later round. Every member that takes part
 //! gives up by its own clock, so a leader that dies blocks nobody (BEHAVIOURS G04).
 
-use super::merge_plan::{self, Part};
-use super::payload;
+use super::merge_plan::{
+    Part, {self},
+};
 use super::subgroup::{Contribution, answer_to};
-use super::{Gms, MERGE, Role};
-use crate::protocols::suspensions::Suspension;
+use super::{Gms, MERGE, Role, payload};
+use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{Cx, Digest, Dir, DropReason, Event, Message, Time, Trace, Uuid, View, ViewId};

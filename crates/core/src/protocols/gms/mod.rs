@@ -15,7 +15,6 @@
 
 mod batches;
 mod coordinator;
-mod curiosity;
 mod dismissals;
 mod holding;
 mod join_history;
@@ -34,10 +33,10 @@ mod succession;
 mod synchrony;
 #[cfg(test)]
 mod tests;
+mod view_recovery;
 
 use self::batches::{drop_multicasts, is_of_another_site};
 use self::coordinator::AckRound;
-use self::curiosity::Curiosity;
 use self::dismissals::Dismissals;
 pub(crate) use self::holding::cost as holding_cost;
 use self::holding::{Held, Limits};
@@ -47,14 +46,16 @@ use self::leaving::Leave;
 use self::merging::Merging;
 use self::pending::Pending;
 use self::requests::Requests;
-use crate::attributes::ByteSize;
-use crate::batch::Marks;
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use self::view_recovery::ViewRecovery;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::types::attributes::ByteSize;
+use crate::types::batch::Marks;
 use crate::wire::ProtId;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::{
     Answer, AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Group, GroupChange, Message,
-    Purpose, Query, Row, RowFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId, attributes,
+    MessageRun, Purpose, Query, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId,
+    attributes,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -187,7 +188,7 @@ pub struct Gms {
     /// When the whole view was last asked for.
     view_asked_at: Option<Time>,
     /// Whether there may be a newer view than ours.
-    curiosity: Curiosity,
+    curiosity: ViewRecovery,
     /// Within this view the announcement was repeated to members that had missed it.
     repaired: bool,
     counters: Counters,
@@ -247,7 +248,7 @@ impl Gms {
             highest_id: 0,
             full_view_sent: false,
             view_asked_at: None,
-            curiosity: Curiosity::default(),
+            curiosity: ViewRecovery::default(),
             repaired: false,
             counters: Counters::default(),
         }
@@ -363,7 +364,7 @@ impl Gms {
             // The pending view decides: it may add members, and those it removes may have left cleanly.
             let stays = self.latest().is_some_and(|v| v.contains(s.member));
             if stays && self.requests.suspect(s.member, cx.now) {
-                cx.tell(AppEvent::Suspected(*s));
+                cx.notify_app(AppEvent::Suspected(*s));
                 self.stop_waiting_for(s.member, cx);
                 self.replace_what_waits_for(s.member, cx);
             }
@@ -382,7 +383,7 @@ impl Gms {
         self.reset(cx);
         self.enter(Role::Left, cx);
         cx.change(GroupChange::View(None));
-        cx.tell(AppEvent::Disconnected { confirmed });
+        cx.notify_app(AppEvent::Disconnected { confirmed });
     }
 }
 
@@ -397,11 +398,11 @@ impl Protocol for Gms {
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[Service::Membership],
+            provides: &[Facility::Membership],
             needs_below: &[
-                Service::Discovery,
-                Service::ReliableMulticast,
-                Service::ReliableUnicast,
+                Facility::Discovery,
+                Facility::ReliableMulticast,
+                Facility::ReliableUnicast,
             ],
             needs_above: &[],
         }
@@ -435,9 +436,9 @@ impl Protocol for Gms {
         }
     }
 
-    fn row_up(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
+    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         let passes = self.is_member(row.src) && !self.waits_for_view(row.src);
-        if passes { RowFlow::Pass } else { RowFlow::Apart }
+        if passes { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

@@ -4,8 +4,8 @@
 use crate::wire::address_codec::{decode_addrs, encode_addrs};
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{
-    self, Body, Decode, DeltaView, Encode, Flags, Header, JoinRsp, MergeId, ProtId, Reader,
-    SeqnoPair, ViewDigest, ViewKind, WriteExt,
+    Body, Decode, DeltaView, Encode, Flags, Header, JoinRsp, MergeId, ProtId, Reader, SeqnoPair,
+    ViewDigest, ViewKind, WriteExt, {self},
 };
 use crate::{Digest, Message, ReferenceDigest, Uuid, View, ViewId};
 use alloc::string::String;

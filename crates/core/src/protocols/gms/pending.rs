@@ -6,14 +6,14 @@
 //! But a merged view is not skipped, for nothing else tells the layers above and the application that
 //! members were apart: what follows it waits behind it (decision 041).
 
-use super::Gms;
 use super::last_merge::LastMerge;
 use super::member::Windows;
-use super::payload;
 use super::synchrony::is_synchronous;
+use super::{Gms, payload};
+use crate::types::capabilities;
 use crate::wire::header::{GmsHeader, GmsKind};
 use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, Dir, Event, Message, Query, Uuid, View, ViewId, tag};
+use crate::{Batch, Cx, Dir, Event, Message, Query, Uuid, View, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -102,7 +102,7 @@ impl Gms {
             return true;
         }
         #[cfg(feature = "mutants")]
-        if cx.mutant(crate::mutants::Mutant::TailsNotRepaired) {
+        if cx.mutant(crate::stack::mutants::Mutant::TailsNotRepaired) {
             return false;
         }
         let local = cx.local();
@@ -112,9 +112,12 @@ impl Gms {
         // those who stay, and that they may be missing has to be said.
         let ordered =
             cx.ask_above(&Query::Sequencer).is_some() && !view.contains(current.coordinator());
-        tag::is_rgroups(local)
+        capabilities::is_rgroups(local)
             && current.members.iter().any(|m| !view.contains(*m))
-            && current.members.iter().any(|m| stays(m) && (ordered || tag::share_tails(local, *m)))
+            && current
+                .members
+                .iter()
+                .any(|m| stays(m) && (ordered || capabilities::share_tails(local, *m)))
     }
 
     /// Takes an accepted view: installs it, now or when the tails are repaired. `from` announced it.
@@ -139,7 +142,7 @@ impl Gms {
         let mut waiting = Vec::new();
         #[cfg(feature = "mutants")]
         if let Some(old) = &replaced
-            && cx.mutant(crate::mutants::Mutant::ReplacedViewInstalled)
+            && cx.mutant(crate::stack::mutants::Mutant::ReplacedViewInstalled)
         {
             self.install(Arc::clone(&old.view), Windows::Follow, None, cx);
         }
@@ -241,7 +244,7 @@ impl Gms {
 mod tests {
     use super::*;
     use crate::protocols::gms::GmsConfig;
-    use crate::testkit::{id, view};
+    use crate::testing::solo::{id, view};
 
     /// In a view of 1 and 2, where one with 3 and 4 waits.
     fn waiting() -> Gms {

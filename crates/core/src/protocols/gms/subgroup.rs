@@ -5,7 +5,7 @@ use super::member::Windows;
 use super::merging::{Lead, Merging};
 use super::synchrony::unnumbered;
 use super::{Gms, Role, payload};
-use crate::protocols::suspensions::Suspension;
+use crate::types::suspensions::Suspension;
 use crate::wire::{MergeId, SeqnoPair};
 use crate::{Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Trace, Uuid, View};
 use alloc::collections::BTreeSet;
@@ -136,7 +136,7 @@ impl Gms {
             }
         }
         #[cfg(feature = "mutants")]
-        if cx.mutant(crate::mutants::Mutant::SilentMergedIn) {
+        if cx.mutant(crate::stack::mutants::Mutant::SilentMergedIn) {
             let silent = view.members.iter().filter(|m| digest.get(**m).is_none());
             let silent: Vec<Uuid> = silent.copied().collect();
             silent.into_iter().for_each(|m| digest.set(m, SeqnoPair::default()));
@@ -210,6 +210,6 @@ fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
         _ => None,
     };
     #[cfg(feature = "mutants")]
-    let entry = entry.map(|e| crate::mutants::merge_digest(e, cx));
+    let entry = entry.map(|e| crate::stack::mutants::merge_digest(e, cx));
     entry
 }

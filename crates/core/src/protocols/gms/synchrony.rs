@@ -4,16 +4,17 @@
 
 use super::Gms;
 use super::member::Windows;
+use crate::types::capabilities;
 use crate::wire::{Flags, SeqnoPair};
 use crate::{
     Answer, AppEvent, Cx, Digest, Dir, Event, Evidence, Message, Query, Suspicion, Trace, Uuid,
-    View, ViewId, tag,
+    View, ViewId,
 };
 use alloc::vec::Vec;
 
 /// Whether all members of `view` want it.
 pub(super) fn is_synchronous(view: &View) -> bool {
-    view.members.iter().all(|m| tag::synchronizes(*m))
+    view.members.iter().all(|m| capabilities::synchronizes(*m))
 }
 
 impl Gms {
@@ -41,13 +42,13 @@ impl Gms {
         }
         self.counters.not_synchronous += 1;
         cx.trace(|| Trace::NotSynchronous { view });
-        cx.tell(AppEvent::NotSynchronous { view });
+        cx.notify_app(AppEvent::NotSynchronous { view });
     }
 
     /// Where `view` begins, which is about to be installed: the windows as they are, those of members
     /// that a merge brings where it says, and new ones at the start.
     pub(super) fn start_of(&self, view: &View, windows: &Windows, cx: &Cx<'_>) -> Option<Digest> {
-        if !tag::synchronizes(cx.local()) {
+        if !capabilities::synchronizes(cx.local()) {
             return None;
         }
         let Some(Answer::Digest(own)) = cx.ask_below(&Query::Digest) else { return None };
@@ -81,7 +82,7 @@ impl Gms {
 
     /// The view is installed and the application knows: what waited for it goes on.
     pub(super) fn thaw(&self, cx: &mut Cx<'_>) {
-        if tag::synchronizes(cx.local()) {
+        if capabilities::synchronizes(cx.local()) {
             cx.raise(Dir::Down, Event::Thaw);
         }
     }

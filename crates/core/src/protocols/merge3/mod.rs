@@ -8,22 +8,24 @@
 //! answered with our own at once (at most one a second), and the member that would lead the merge
 //! looks into it after a second; another coordinator does so after five, should that member be gone. A
 //! coordinator that hears a multicast of a stranger announces its view too, so that a healed network
-//! shows with the first heartbeat, and it goes on telling members that were lost ([`recall`]). Never
+//! shows with the first heartbeat, and it goes on telling members that were lost ([`lost_member_probe`]). Never
 //! changes a view, never keeps an outdated report: all are forgotten at each check and at each view.
 
-mod recall;
+mod lost_member_probe;
 #[cfg(test)]
 mod tests;
 
-use self::recall::Recall;
-use crate::batch::Marks;
-use crate::event::Found;
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
+use self::lost_member_probe::LostMemberProbe;
+use crate::stack::event::Found;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::types::batch::Marks;
 use crate::wire::header::Merge3Header;
-use crate::wire::{self, Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer};
+use crate::wire::{
+    Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer, {self},
+};
 use crate::{
-    Batch, Cx, Dir, DropReason, Event, Flow, Message, Purpose, Row, RowFlow, Time, TimerKey, Uuid,
-    View, ViewId, attributes,
+    Batch, Cx, Dir, DropReason, Event, Flow, Message, MessageRun, Purpose, RunFlow, Time, TimerKey,
+    Uuid, View, ViewId, attributes,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
@@ -92,7 +94,7 @@ pub struct Merge3 {
     answered_at: Option<Time>,
     /// The installed view.
     view: Option<Arc<View>>,
-    recall: Recall,
+    recall: LostMemberProbe,
     announced: u64,
     received: u64,
     merges: u64,
@@ -108,7 +110,7 @@ impl Merge3 {
             asking: None,
             answered_at: None,
             view: None,
-            recall: Recall::default(),
+            recall: LostMemberProbe::default(),
             announced: 0,
             received: 0,
             merges: 0,
@@ -337,7 +339,7 @@ impl Merge3 {
     fn look_again(&mut self, cx: &mut Cx<'_>) {
         let first = self.view.as_ref().is_some_and(|v| v.coordinator() == cx.local());
         if first && self.recall.is_looking(cx.now) {
-            let at = Recall::again(cx);
+            let at = LostMemberProbe::again(cx);
             cx.arm(RECALL, at);
         } else {
             cx.disarm(RECALL);
@@ -403,9 +405,9 @@ impl Protocol for Merge3 {
             name: "MERGE3",
             id: Some(ProtId::MERGE3),
             interests: Interests { up: Traffic::Multicast, events: true, ..Interests::default() },
-            provides: &[Service::MergeDetection],
-            needs_below: &[Service::Discovery],
-            needs_above: &[Service::Membership],
+            provides: &[Facility::MergeDetection],
+            needs_below: &[Facility::Discovery],
+            needs_above: &[Facility::Membership],
         }
     }
 
@@ -430,8 +432,8 @@ impl Protocol for Merge3 {
         }
     }
 
-    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        if cx.is_member(row.src) { RowFlow::Pass } else { RowFlow::Apart }
+    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        if cx.is_member(row.src) { RunFlow::Pass } else { RunFlow::Split }
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {

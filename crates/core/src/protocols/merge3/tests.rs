@@ -1,7 +1,7 @@
 //! One member with MERGE3, and what it says.
 
 use super::*;
-use crate::testkit::{Solo, id, view};
+use crate::testing::solo::{Solo, id, view};
 use alloc::boxed::Box;
 
 /// Member 1, coordinator of view 5 with member 2.

@@ -143,7 +143,7 @@ impl Primary {
             return;
         }
         if answer.rules != rules && lead.step == Step::Asking {
-            cx.tell(AppEvent::PrimaryRulesDiffer { member: src });
+            cx.notify_app(AppEvent::PrimaryRulesDiffer { member: src });
             self.rules_differ += 1;
             return self.refuse(cx);
         }
@@ -175,7 +175,8 @@ impl Primary {
                 let past = Past::of(&records).without(&self.record.resigned);
                 let admitted = past.admits(&voters, &self.record.resigned, rules);
                 #[cfg(feature = "mutants")]
-                let admitted = admitted || cx.mutant(crate::mutants::Mutant::MinorityIsPrimary);
+                let admitted =
+                    admitted || cx.mutant(crate::stack::mutants::Mutant::MinorityIsPrimary);
                 if !admitted {
                     return self.refuse(cx);
                 }

@@ -32,10 +32,12 @@ use self::payload::{PrimaryPayload, Said, Stage};
 use self::record::{Epoch, Record};
 use self::rules::Rules;
 pub use self::rules::{Minority, PrimaryPolicy};
+use crate::types::capabilities;
 use crate::wire::ProtId;
 use crate::{
-    Answer, AppEvent, Batch, Cx, Dir, DropReason, Event, Flow, Group, GroupChange, Interests,
-    Primacy, PrimaryClaim, Protocol, Query, Service, Spec, Time, TimerKey, Trace, Uuid, View, tag,
+    Answer, AppEvent, Batch, Cx, Dir, DropReason, Event, Facility, Flow, Group, GroupChange,
+    Interests, PrimaryClaim, PrimaryStatus, Protocol, Query, Spec, Time, TimerKey, Trace, Uuid,
+    View,
 };
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -81,7 +83,7 @@ pub struct Primary {
     is_first: bool,
     view: Option<Epoch>,
     /// What was last made known.
-    published: Option<Primacy>,
+    published: Option<PrimaryStatus>,
     /// What was last stated as a fact.
     stated: Option<PrimaryClaim>,
     formed: u64,
@@ -121,7 +123,8 @@ impl Primary {
 
     /// A view is installed: whatever was said about the last one is over.
     fn install(&mut self, view: &View, cx: &mut Cx<'_>) {
-        let voters: Vec<Uuid> = view.members.iter().copied().filter(|m| tag::votes(*m)).collect();
+        let voters: Vec<Uuid> =
+            view.members.iter().copied().filter(|m| capabilities::votes(*m)).collect();
         let local = cx.local();
         let epoch = Epoch { id: view.id, lease: whole_millis(self.config.lease), voters };
         self.stage = Stage::Asked;
@@ -155,27 +158,27 @@ impl Primary {
             Minority::Leave if self.record.formed.is_none() => Minority::Refuse,
             configured => configured,
         };
-        let (primacy, until) = match (self.stage, self.trusted_until) {
-            (Stage::Formed, Some(until)) => (Primacy::Yes, until),
-            (Stage::Refused, _) => (Primacy::No, Time::ZERO),
+        let (primary_status, until) = match (self.stage, self.trusted_until) {
+            (Stage::Formed, Some(until)) => (PrimaryStatus::Yes, until),
+            (Stage::Refused, _) => (PrimaryStatus::No, Time::ZERO),
             (Stage::Formed, None) | (Stage::Asked | Stage::Agreed, _) => {
-                (Primacy::Unknown, Time::ZERO)
+                (PrimaryStatus::Unknown, Time::ZERO)
             }
         };
         let is_first = self.stage == Stage::Formed && self.is_first;
-        PrimaryClaim { primacy, until, minority, is_first }
+        PrimaryClaim { primary_status, until, minority, is_first }
     }
 
     /// States what is new in the claim.
     fn state(&mut self, claim: PrimaryClaim, cx: &mut Cx<'_>) {
-        let primacy = claim.at(cx.now);
+        let primary_status = claim.at(cx.now);
         let Some(view) = self.view.as_ref().map(|e| e.id) else { return };
-        if self.published == Some(primacy) && self.stated == Some(claim) {
+        if self.published == Some(primary_status) && self.stated == Some(claim) {
             return;
         }
         self.stated = Some(claim);
         let lasts = claim.until.since(cx.now);
-        cx.trace(|| Trace::Primary { view, primacy, lasts });
+        cx.trace(|| Trace::Primary { view, primary_status, lasts });
     }
 
     /// The installed view has become the primary one.
@@ -193,21 +196,21 @@ impl Primary {
         let claim = self.claim();
         let was_primary = cx.group().is_primary(cx.now);
         cx.change(GroupChange::Primary(claim));
-        let primacy = claim.at(cx.now);
+        let primary_status = claim.at(cx.now);
         self.state(claim, cx);
-        match primacy {
-            Primacy::Yes => cx.arm(LAPSE, claim.until),
-            Primacy::No | Primacy::Unknown => cx.disarm(LAPSE),
+        match primary_status {
+            PrimaryStatus::Yes => cx.arm(LAPSE, claim.until),
+            PrimaryStatus::No | PrimaryStatus::Unknown => cx.disarm(LAPSE),
         }
         let Some(view) = self.view.as_ref().map(|epoch| epoch.id) else { return };
-        let changed = self.published.replace(primacy) != Some(primacy);
+        let changed = self.published.replace(primary_status) != Some(primary_status);
         if changed {
-            cx.tell(AppEvent::Primary { view, primacy });
+            cx.notify_app(AppEvent::Primary { view, primary_status });
         }
         // After a pause, an expired lease can be renewed before its timer fires. Operations that
         // arrived in between are waiting for this event.
-        if changed || (primacy == Primacy::Yes && !was_primary) {
-            cx.raise(Dir::Up, Event::Primary(primacy));
+        if changed || (primary_status == PrimaryStatus::Yes && !was_primary) {
+            cx.raise(Dir::Up, Event::Primary(primary_status));
         }
     }
 
@@ -270,8 +273,8 @@ impl Protocol for Primary {
                 events: true,
                 ..Interests::default()
             },
-            provides: &[Service::PrimaryViews],
-            needs_below: &[Service::Membership],
+            provides: &[Facility::PrimaryViews],
+            needs_below: &[Facility::Membership],
             needs_above: &[],
         }
     }
@@ -335,8 +338,8 @@ impl Protocol for Primary {
         out(
             "primary",
             match self.published {
-                Some(Primacy::Yes) => 1,
-                Some(Primacy::No | Primacy::Unknown) | None => 0,
+                Some(PrimaryStatus::Yes) => 1,
+                Some(PrimaryStatus::No | PrimaryStatus::Unknown) | None => 0,
             },
         );
         out("primary_view_id", self.record.formed.as_ref().map_or(0, |e| e.id.id));

@@ -6,7 +6,7 @@ use super::record::{Epoch, Past, Record};
 use super::rules::{PrimaryPolicy, Rules};
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{
-    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer,
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer, {self},
 };
 use crate::{Message, Uuid, ViewId};
 use alloc::collections::BTreeSet;
@@ -273,7 +273,7 @@ fn read_formed(r: &mut Reader) -> Decoded<Option<Epoch>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
+    use crate::testing::solo::id;
 
     fn epoch(n: u64) -> Epoch {
         Epoch {

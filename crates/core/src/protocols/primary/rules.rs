@@ -4,7 +4,7 @@
 //! all that is promised follows from that.
 
 use crate::Uuid;
-use crate::attributes::AttrValue;
+use crate::types::attributes::AttrValue;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 
@@ -105,7 +105,7 @@ impl Rules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
+    use crate::testing::solo::id;
     use alloc::vec::Vec;
 
     fn subsets(of: &[Uuid]) -> Vec<BTreeSet<Uuid>> {

@@ -2,8 +2,9 @@
 //! so that they can come in any order, and to some members never.
 
 use super::{Minority, Primary, PrimaryConfig, PrimaryPolicy};
-use crate::testkit::{Solo, pass_time};
-use crate::{AppEvent, Event, Primacy, Rng, Time, Uuid, View, tag};
+use crate::testing::solo::{Solo, pass_time};
+use crate::types::capabilities;
+use crate::{AppEvent, Event, PrimaryStatus, Rng, Time, Uuid, View};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -17,7 +18,7 @@ fn ms(n: u64) -> Duration {
 }
 
 fn member(n: u64) -> Uuid {
-    tag::tagged(n << 32, n, tag::PRIMARY)
+    capabilities::tagged(n << 32, n, capabilities::PRIMARY)
 }
 
 struct Members {
@@ -67,24 +68,24 @@ impl Members {
         });
     }
 
-    fn says(&self, i: usize) -> Primacy {
+    fn says(&self, i: usize) -> PrimaryStatus {
         let claim = self.all[i].stack.group().primary.expect("PRIMARY is in the stack");
         claim.at(self.now())
     }
 
-    fn all_say(&self) -> Vec<Primacy> {
+    fn all_say(&self) -> Vec<PrimaryStatus> {
         (0..self.all.len()).map(|i| self.says(i)).collect()
     }
 
     /// The views that anybody takes for the primary one now.
     fn primary(&self) -> BTreeMap<u64, Vec<Uuid>> {
-        let claims = (0..self.all.len()).filter(|i| self.says(*i) == Primacy::Yes);
+        let claims = (0..self.all.len()).filter(|i| self.says(*i) == PrimaryStatus::Yes);
         let view = |i: usize| self.all[i].stack.group().view.clone().expect("a view");
         claims.map(view).map(|v| (v.id.id, v.members.to_vec())).collect()
     }
 }
 
-use Primacy::{No, Unknown, Yes};
+use PrimaryStatus::{No, Unknown, Yes};
 
 #[test]
 fn a_view_of_enough_founders_becomes_the_primary_one() {
@@ -270,9 +271,9 @@ fn a_refused_view_rests() {
 
 #[test]
 fn a_claim_ends_by_itself() {
-    let claim = |primacy| crate::PrimaryClaim {
+    let claim = |primary_status| crate::PrimaryClaim {
         is_first: false,
-        primacy,
+        primary_status,
         until: Time::ZERO + LEASE,
         minority: Minority::Report,
     };

@@ -5,8 +5,8 @@
 //! these; the application hears after one second who it is waiting for. Unlike flow control this
 //! makes no difference between regular and out-of-band messages, because both need a number.
 
-use crate::event::{Rest, Room};
 use crate::protocols::flow::{RefusedWhole, fragment_of};
+use crate::stack::event::{Outstanding, SendCapacity};
 use crate::wire::Hints;
 use crate::{
     AppEvent, Cx, Dir, Event, Flow, Message, OpId, Pool, SendRefusal, Time, TimerKey, Trace, Uuid,
@@ -86,9 +86,9 @@ impl Backlog {
     }
 
     /// What waits, if anything. `by`: who holds a line up.
-    pub(super) fn unsent(&self, by: impl FnOnce(Option<Uuid>) -> Vec<Uuid>) -> Option<Rest> {
+    pub(super) fn unsent(&self, by: impl FnOnce(Option<Uuid>) -> Vec<Uuid>) -> Option<Outstanding> {
         let dest = self.lines.keys().next()?;
-        Some(Rest { count: self.messages, by: by(*dest) })
+        Some(Outstanding { count: self.messages, by: by(*dest) })
     }
 
     /// The messages that wait for `dest`, in order.
@@ -234,7 +234,7 @@ impl Backlog {
             let (op, since) = (w.op(), w.since);
             line.reported_unowned |= op.is_none();
             if op.is_some() || !unowned_told {
-                cx.tell(AppEvent::Blocked { op, by: by(*dest), since });
+                cx.notify_app(AppEvent::Blocked { op, by: by(*dest), since });
             }
         }
         self.rearm(cx);
@@ -247,10 +247,10 @@ impl Backlog {
         (messages, bytes): (u64, u64),
         length: u64,
         by: impl FnOnce() -> Vec<Uuid>,
-    ) -> Room {
+    ) -> SendCapacity {
         let waits = !self.is_empty(dest);
         let immediate = !waits && messages > 0 && length <= bytes;
-        Room {
+        SendCapacity {
             line_open: !waits || !self.is_full(),
             immediate,
             credit: if waits || messages == 0 { 0 } else { bytes },
@@ -277,7 +277,7 @@ impl Backlog {
 
     fn say_if_room(&self, was_full: bool, cx: &mut Cx<'_>) {
         if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 

@@ -191,8 +191,10 @@ pub(super) fn is_control(m: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
-    use crate::wire::{self, Body};
+    use crate::testing::solo::id;
+    use crate::wire::{
+        Body, {self},
+    };
 
     const POOL: Option<Pool> = Some(Pool::Multicast);
 

@@ -3,8 +3,11 @@
 //! Thousands of messages wait for stability in every window, so that their size is what the windows
 //! cost in memory, in caches, and in time.
 
-use crate::row::message_of;
-use crate::wire::{self, Address, Body, Flags, Header, Hints, ProtId, header::NakAckHeader};
+use crate::types::message_run::message_of;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{
+    Address, Body, Flags, Header, Hints, ProtId, {self},
+};
 use alloc::boxed::Box;
 use bytes::Bytes;
 
@@ -135,7 +138,7 @@ fn number_alone(seqno: i64, m: &wire::Message) -> Option<ProtId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
+    use crate::testing::solo::id;
 
     fn numbered(seqno: i64) -> wire::Message {
         let header = Header::NakAck(NakAckHeader::Msg(seqno));

@@ -5,7 +5,7 @@ mod gaps;
 mod intake;
 mod kept;
 mod multicast;
-mod parking;
+mod payload_arena;
 mod retransmit;
 mod slots;
 mod syncs;
@@ -16,7 +16,10 @@ mod window;
 pub use multicast::{MulticastSettings, Nakack2Config, Nakack4Config, ReliableMulticast};
 pub use unicast::{ReliableUnicast, Unicast3Config, Unicast4Config, UnicastSettings};
 
-use crate::wire::{self, Header, ProtId, header::NakAckHeader};
+use crate::wire::header::NakAckHeader;
+use crate::wire::{
+    Header, ProtId, {self},
+};
 
 /// The protocols that number multicasts.
 const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
@@ -55,7 +58,5 @@ pub(crate) fn take_number(whole: &mut wire::Message, from: &wire::Message) {
 
 pub(crate) use window::{LEAST_COST, cost as memory_cost};
 
-#[cfg(test)]
-mod large_tests;
 #[cfg(test)]
 mod tests;

@@ -3,9 +3,13 @@
 //! The early timer follows the gap that is due first; the tick runs once per interval while
 //! there is anything to do, and not at all in a quiet group.
 
-use super::gaps::{self, Gaps, RequestLimits};
-use crate::event::WindowKind;
-use crate::wire::{self, Address, Body, Flags, Header, Object, ProtId, SeqnoList};
+use super::gaps::{
+    Gaps, RequestLimits, {self},
+};
+use crate::stack::event::WindowKind;
+use crate::wire::{
+    Address, Body, Flags, Header, Object, ProtId, SeqnoList, {self},
+};
 use crate::{Cx, Duration, Message, Time, TimerKey, Trace, Uuid};
 use alloc::vec::Vec;
 

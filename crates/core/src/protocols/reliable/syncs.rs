@@ -3,7 +3,9 @@
 //! counts when all of its fragments do; only the first of them names the id.
 
 use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};
-use crate::wire::{self, Flags, Header, ProtId};
+use crate::wire::{
+    Flags, Header, ProtId, {self},
+};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 

@@ -7,7 +7,9 @@
 
 use crate::protocols::sequencer::ordered_fragment;
 use crate::wire::header::FragHeader;
-use crate::wire::{self, Flags, Header, ProtId};
+use crate::wire::{
+    Flags, Header, ProtId, {self},
+};
 use crate::{Cx, Message, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -67,7 +69,7 @@ impl Unfinished {
     #[cfg_attr(not(feature = "mutants"), expect(unused_variables))]
     pub(super) fn repeat(&self, cx: &Cx<'_>) -> Vec<Message> {
         #[cfg(feature = "mutants")]
-        if cx.mutant(crate::mutants::Mutant::FragmentsNotRepeated) {
+        if cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated) {
             return Vec::new();
         }
         let fragments = self.messages.values().flat_map(|head| head.fragments.values());

@@ -10,11 +10,14 @@ use super::coverage::Coverage;
 use super::flush_payload::FlushPayload;
 use super::inbox::{Inboxes, Source};
 use super::{HOLDING, ID_MASK, Rsvp, level_of, with_level};
-use crate::batch::Marks;
+use crate::types::batch::Marks;
+use crate::types::capabilities;
 use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{self, Body, Flags, Header, ProtId};
+use crate::wire::{
+    Body, Flags, Header, ProtId, {self},
+};
 use crate::{
-    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View, tag,
+    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -101,7 +104,7 @@ impl Rsvp {
             }
             let keep = h.kind == RsvpKind::Request;
             if !keep && m.receipt.pool != Pool::Exempt {
-                cx.settle(Consumed::one(src, m.receipt));
+                cx.mark_consumed(Consumed::one(src, m.receipt));
             }
             keep
         });
@@ -112,7 +115,7 @@ impl Rsvp {
         if src == cx.local() {
             return self.level_of_own(wire_id);
         }
-        match tag::is_rgroups(src) {
+        match capabilities::is_rgroups(src) {
             true => level_of(wire_id).unwrap_or(self.default_level()),
             false => self.default_level(),
         }
@@ -210,7 +213,7 @@ impl Rsvp {
     fn acknowledge(&mut self, to: Uuid, wire_id: i16, how: Disposition, cx: &mut Cx<'_>) {
         let failed = how == Disposition::Failed;
         self.answering.failures += u64::from(failed);
-        let understands = to == cx.local() || tag::is_rgroups(to);
+        let understands = to == cx.local() || capabilities::is_rgroups(to);
         let said = match (how, understands) {
             (Disposition::Handled, _) | (Disposition::NotReceiving, false) => wire_id,
             (Disposition::NotReceiving, true) => {
@@ -243,7 +246,7 @@ impl Rsvp {
         let now = cx.now;
         let until = Time(now.0.saturating_sub((interval / 4).as_nanos() as u64));
         for (to, id) in self.answering.inboxes.untold(until) {
-            if to != cx.local() && cx.is_member(to) && tag::is_rgroups(to) {
+            if to != cx.local() && cx.is_member(to) && capabilities::is_rgroups(to) {
                 let id = with_level(id as u16 & ID_MASK, SyncLevel::OnReceive);
                 cx.send_down(response(to, id));
             }

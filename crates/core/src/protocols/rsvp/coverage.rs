@@ -7,12 +7,13 @@
 
 use super::flush_payload::Positions;
 use super::inbox::Source;
-use crate::event::StreamPosition;
 use crate::protocols::reliable::{connection_id, sequence_number};
-use crate::queued::Path;
+use crate::stack::event::StreamPosition;
+use crate::stack::queued::Path;
+use crate::types::capabilities;
 use crate::wire::header::Sequencer2Header;
 use crate::wire::{Flags, Header, ProtId};
-use crate::{Answer, Cx, Message, Query, Uuid, View, tag};
+use crate::{Answer, Cx, Message, Query, Uuid, View};
 
 /// Header type: the sequence number of the sender's last own multicast.
 const OWN_POSITION: u8 = 8;
@@ -137,7 +138,7 @@ impl Streams {
     /// it back until all earlier messages of that stream had their sequence numbers.
     pub(super) fn stamp(&self, m: &mut Message, cx: &Cx<'_>) {
         #[cfg(feature = "mutants")]
-        if cx.mutant(crate::mutants::Mutant::AckCoversOnePath) {
+        if cx.mutant(crate::stack::mutants::Mutant::AckCoversOnePath) {
             return;
         }
         let Some((sequencer, _)) = self.sequencer else { return };
@@ -164,7 +165,7 @@ impl Streams {
     pub(super) fn coverage_of(&self, src: Uuid, m: &Message) -> Coverage {
         let mut coverage = Coverage { ordered: None, ..self.position_of(m) };
         if let Some(Header::Sequencer2(h)) = m.headers.get(ProtId::SEQUENCER2)
-            && tag::is_rgroups(src)
+            && capabilities::is_rgroups(src)
         {
             let ahead = h.count.wrapping_sub(self.view as u16) as i16;
             let view = self.view.saturating_add_signed(ahead.into());

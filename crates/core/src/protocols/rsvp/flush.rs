@@ -16,11 +16,12 @@ use super::coverage::is_delivered;
 use super::flush_payload::{FlushPayload, Positions, Status, Step};
 use super::inbox::Source;
 use super::reports::Reporter;
-use crate::app::{Backlog, SyncEnd, SyncOutcome};
-use crate::queued::{Filter, Paths};
+use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
+use crate::stack::queued::{Filter, Paths};
+use crate::types::capabilities;
 use crate::{
     Answer, Cx, Digest, Dir, Disposition, Duration, Event, OpId, Query, SendToken, Time, TimerKey,
-    Uuid, View, tag,
+    Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -170,7 +171,8 @@ impl Rsvp {
         let number = self.flushes.last;
         let local = cx.local();
         let awaited: Vec<Uuid> = cx.group().members().to_vec();
-        let unasked = awaited.iter().copied().filter(|m| *m == local || tag::flushes(*m)).collect();
+        let unasked =
+            awaited.iter().copied().filter(|m| *m == local || capabilities::flushes(*m)).collect();
         self.flushes.asks.insert((local, number), Ask::Numbering(submissions(cx).0));
         let flush = Flush {
             op,
@@ -228,8 +230,9 @@ impl Rsvp {
             Some(Answer::Members(sequencer)) => sequencer.first().copied(),
             _ => None,
         };
-        let told =
-            |(m, _): &(Uuid, _)| *m == cx.local() || Some(*m) == sequencer || !tag::flushes(*m);
+        let told = |(m, _): &(Uuid, _)| {
+            *m == cx.local() || Some(*m) == sequencer || !capabilities::flushes(*m)
+        };
         digest.iter().filter(told).map(|(m, pair)| (m, pair.received)).collect()
     }
 
@@ -251,7 +254,7 @@ impl Rsvp {
                 true => (flush.awaited.clone(), Step::Reach(flush.positions())),
             };
             let payload = FlushPayload { number: *number, step };
-            for m in to.into_iter().filter(|m| *m != local && tag::flushes(*m)) {
+            for m in to.into_iter().filter(|m| *m != local && capabilities::flushes(*m)) {
                 cx.send_down(payload.message(m));
             }
             if flush.unasked.is_empty() && flush.awaited.contains(&local) {
@@ -272,7 +275,7 @@ impl Rsvp {
 
     /// A step of `from` arrived.
     pub(super) fn flush_step(&mut self, from: Uuid, payload: FlushPayload, cx: &mut Cx<'_>) {
-        if !tag::flushes(from) || !cx.is_member(from) || from == cx.local() {
+        if !capabilities::flushes(from) || !cx.is_member(from) || from == cx.local() {
             return;
         }
         let number = payload.number;
@@ -387,7 +390,7 @@ impl Rsvp {
         for (number, flush) in self.flushes.own.iter().filter(|(_, f)| f.unasked.is_empty()) {
             let covers = |(m, n): (&Uuid, &i64)| stable.get(*m).is_none_or(|p| p.delivered >= *n);
             if flush.target.iter().all(covers) {
-                let others = flush.awaited.iter().filter(|m| !tag::flushes(**m));
+                let others = flush.awaited.iter().filter(|m| !capabilities::flushes(**m));
                 reached.extend(others.map(|m| (*number, *m)));
             }
         }

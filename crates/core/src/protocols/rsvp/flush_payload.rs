@@ -4,7 +4,7 @@
 
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{
-    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer,
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer, {self},
 };
 use crate::{Message, Uuid};
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 /// The layout, and what follows it.
 const VERSION: u8 = 1;
 /// An identity and a number.
-const ENTRY: usize = 16 + 8;
+const ADMISSION: usize = 16 + 8;
 
 /// One step of a flush, or of a [probe](super::probes).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Decode for FlushPayload {
         let kind = r.u8("step")?;
         let number = r.i64("flush")? as u64;
         let count = usize::from(r.u16("entries")?);
-        if count > r.remaining() / ENTRY {
+        if count > r.remaining() / ADMISSION {
             return Err(r.error("entries", DecodeErrorKind::BadValue));
         }
         let mut list = Vec::with_capacity(count);

@@ -108,7 +108,7 @@ impl Inboxes {
 
     /// As [`Inboxes::enter_all`], of `n` messages. Where they count; `None`: not all in one place, and
     /// nothing was done.
-    pub(super) fn enter_row(&mut self, source: Source, n: usize) -> Option<u32> {
+    pub(super) fn enter_run(&mut self, source: Source, n: usize) -> Option<u32> {
         let last = &mut self.last_place;
         let stretches = self.of.entry(source).or_insert_with(|| VecDeque::from([Self::open(last)]));
         match stretches.as_mut_slices() {
@@ -295,7 +295,9 @@ mod tests {
     use super::*;
     use crate::RsvpTag;
     use crate::wire::header::NakAckHeader;
-    use crate::wire::{self, Body, Header, ProtId};
+    use crate::wire::{
+        Body, Header, ProtId, {self},
+    };
 
     const ALL: Source = (Uuid::new(1, 1), true);
 

@@ -20,12 +20,12 @@ mod reports;
 mod tests;
 mod waiting;
 
-use crate::app::SyncEnd;
-use crate::event::Room;
+use crate::stack::app::SyncEnd;
+use crate::stack::event::SendCapacity;
 use crate::wire::ProtId;
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row,
-    RowFlow, SendRefusal, Service, Spec, SyncLevel, TimerKey, Traffic, Uuid,
+    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
+    Protocol, Query, RunFlow, SendRefusal, Spec, SyncLevel, TimerKey, Traffic, Uuid,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
 use flush::{FLUSH, Flushes};
-use waiting::{Counters, Sync, Unadmitted};
+use waiting::{Counters, PendingSync, Unadmitted};
 
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
@@ -64,7 +64,7 @@ const HOLDING: TimerKey = TimerKey(u64::MAX - 2);
 pub struct Rsvp {
     config: RsvpConfig,
     next_id: u16,
-    syncs: BTreeMap<u16, Sync>,
+    syncs: BTreeMap<u16, PendingSync>,
     /// Messages that flow control has not admitted yet, by the key of their token.
     unadmitted: BTreeMap<u64, Unadmitted>,
     next_key: u64,
@@ -123,8 +123,8 @@ impl Protocol for Rsvp {
                 patient_timers: true,
                 ..Interests::default()
             },
-            provides: &[Service::SyncSends],
-            needs_below: &[Service::ReliableMulticast, Service::ReliableUnicast],
+            provides: &[Facility::SyncSends],
+            needs_below: &[Facility::ReliableMulticast, Facility::ReliableUnicast],
             needs_above: &[],
         }
     }
@@ -162,22 +162,22 @@ impl Protocol for Rsvp {
         self.finish_if_complete(id, cx);
     }
 
-    fn row_down(&mut self, _row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
+    fn run_down(&mut self, _row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         // Nobody waits for a message of a row.
-        RowFlow::Pass
+        RunFlow::Pass
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         self.receive(batch, cx);
     }
 
-    fn row_up(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
-        match self.answering.inboxes.enter_row((row.src, true), row.len()) {
+    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
+        match self.answering.inboxes.enter_run((row.src, true), row.len()) {
             Some(place) => {
                 row.account.place = place;
-                RowFlow::Pass
+                RunFlow::Pass
             }
-            None => RowFlow::Apart,
+            None => RunFlow::Split,
         }
     }
 
@@ -264,8 +264,11 @@ impl Protocol for Rsvp {
                 timeout: self.config.timeout,
             }),
             // No id is free: everything waits, so that the order is kept.
-            Query::Room { .. } if self.syncs.len() >= MAX_OUTSTANDING => {
-                Some(Answer::Room(Room { limited_by: self.missing_longest(), ..Room::default() }))
+            Query::SendCapacity { .. } if self.syncs.len() >= MAX_OUTSTANDING => {
+                Some(Answer::SendCapacity(SendCapacity {
+                    limited_by: self.missing_longest(),
+                    ..SendCapacity::default()
+                }))
             }
             _ => None,
         }

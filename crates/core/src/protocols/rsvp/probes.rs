@@ -7,8 +7,9 @@
 use super::coverage::Coverage;
 use super::flush_payload::{FlushPayload, Positions, Step};
 use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
-use crate::queued::{Filter, Path, Paths};
-use crate::{Cx, Message, Uuid, tag};
+use crate::stack::queued::{Filter, Path, Paths};
+use crate::types::capabilities;
+use crate::{Cx, Message, Uuid};
 
 /// A synchronous multicast, as far as probes need to know it.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +62,7 @@ impl Rsvp {
         for member in members {
             if *member == cx.local() {
                 self.receive_probe(*member, number, &position);
-            } else if tag::flushes(*member) {
+            } else if capabilities::flushes(*member) {
                 let step = Step::Probe(position.clone());
                 cx.send_down(FlushPayload { number, step }.message(*member));
             }

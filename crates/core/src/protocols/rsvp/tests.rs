@@ -1,12 +1,14 @@
 //! How synchronous sends end.
 
 use super::*;
-use crate::app;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testkit::{Solo, id, view};
-use crate::testkit_cluster::{Cluster, tagged};
+use crate::stack::app;
+use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::solo::{Solo, id, view};
 use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{self, Address, Body, Flags, Header};
+use crate::wire::{
+    Address, Body, Flags, Header, {self},
+};
 use crate::{OpId, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,11 +20,11 @@ fn cluster(n: u64) -> Cluster {
     Cluster::new(n, &MfcConfig::default(), &UfcConfig::default(), 60_000)
 }
 
-fn sync(level: SyncLevel) -> app::Sync {
-    app::Sync { level, timeout: Some(10 * SECOND), to: None }
+fn sync(level: SyncLevel) -> app::AckOptions {
+    app::AckOptions { level, timeout: Some(10 * SECOND), to: None }
 }
 
-fn send(c: &mut Cluster, m: wire::Message, s: app::Sync) -> OpId {
+fn send(c: &mut Cluster, m: wire::Message, s: app::AckOptions) -> OpId {
     c.send_how(0, m, |send| send.sync = Some(s))
 }
 
@@ -68,7 +70,7 @@ fn a_sender_that_names_itself_waits_for_its_own_consumption() {
     let mut c = cluster(2);
     c.consuming[0] = false;
     let me = c.id(0);
-    let s = app::Sync { to: Some([me].into()), ..sync(SyncLevel::OnDeliver) };
+    let s = app::AckOptions { to: Some([me].into()), ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.step();
     assert_eq!(c.result(0, op), None);
@@ -81,7 +83,7 @@ fn a_sender_that_names_itself_waits_for_its_own_consumption() {
 fn the_timeout_names_who_is_missing() {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    let short = app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
+    let short = app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
     let short = send(&mut c, cast(), short);
     let long = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.run(SECOND);
@@ -94,7 +96,7 @@ fn the_timeout_names_who_is_missing() {
 fn without_timeout_the_wait_outlasts_a_frozen_member() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let s = app::Sync { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.run(100 * SECOND);
     assert_eq!(c.result(0, op), None);
@@ -108,7 +110,7 @@ fn repeated(lost: bool) -> Vec<Uuid> {
     let mut c = cluster(3);
     c.consuming[2] = false;
     c.lose = Box::new(move |_, to, m| lost && to == tagged(3) && m.has(Flags::RSVP));
-    let s = app::Sync { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.run(10 * SECOND);
     assert_eq!(c.result(0, op), None);
@@ -173,7 +175,7 @@ fn a_unicast_waits_for_its_receiver_and_a_subset_for_its_members() {
     let (b, d) = (c.id(1), c.id(3));
     let m = wire::Message::unicast(b, Body::bytes(&b"one"[..]));
     let one = send(&mut c, m, sync(SyncLevel::OnDeliver));
-    let s = app::Sync { to: Some([b, d].into()), ..sync(SyncLevel::OnDeliver) };
+    let s = app::AckOptions { to: Some([b, d].into()), ..sync(SyncLevel::OnDeliver) };
     let two = send(&mut c, cast(), s);
     c.step();
     assert_eq!(c.outcome(0, one).map(|o| o.acknowledged.clone()), Some([b].into()));
@@ -185,12 +187,13 @@ fn a_unicast_waits_for_its_receiver_and_a_subset_for_its_members() {
 
 #[test]
 fn a_send_that_was_never_admitted_is_reported_as_not_sent() {
-    let config = UfcConfig { max_credits: crate::attributes::ByteSize(1000), ..<_>::default() };
+    let config =
+        UfcConfig { max_credits: crate::types::attributes::ByteSize(1000), ..<_>::default() };
     let mut c = Cluster::new(2, &MfcConfig::default(), &config, 60_000);
     c.consuming[1] = false;
     c.unicast(0, 1, 1000, 1);
     let b = c.id(1);
-    let s = app::Sync { timeout: Some(SECOND), ..sync(SyncLevel::OnDeliver) };
+    let s = app::AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, wire::Message::unicast(b, Body::bytes(&b"x"[..])), s);
     c.run(2 * SECOND);
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotSent { by: [b].into() }));
@@ -199,14 +202,15 @@ fn a_send_that_was_never_admitted_is_reported_as_not_sent() {
 
 /// An attempt at B and C with 500 bytes, where B has no credit left and C has.
 fn attempt_at_two() -> (Cluster, OpId) {
-    let config = UfcConfig { max_credits: crate::attributes::ByteSize(1000), ..<_>::default() };
+    let config =
+        UfcConfig { max_credits: crate::types::attributes::ByteSize(1000), ..<_>::default() };
     let mut c = Cluster::new(3, &MfcConfig::default(), &config, 60_000);
     c.consuming[1] = false;
     c.unicast(0, 1, 1000, 1);
     let to = Some([c.id(1), c.id(2)].into());
     let op = c.send_how(0, wire::Message::multicast(Body::bytes([7].repeat(500))), |send| {
         send.try_only = true;
-        send.sync = Some(app::Sync { timeout: None, to, ..sync(SyncLevel::OnDeliver) });
+        send.sync = Some(app::AckOptions { timeout: None, to, ..sync(SyncLevel::OnDeliver) });
     });
     c.step();
     (c, op)
@@ -294,7 +298,7 @@ fn an_acknowledgement_of_another_id_or_stranger_completes_nothing() {
 fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
     let mut c = cluster(2);
     c.lose = Box::new(|_, _, m| m.has(Flags::RSVP) && m.headers.get(ProtId::RSVP).is_some());
-    let s = || app::Sync { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = || app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     for _ in 0..MAX_OUTSTANDING {
         send(&mut c, wire::Message::multicast(Body::Empty).with_flags(Flags::NO_FC), s());
     }
@@ -303,7 +307,7 @@ fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
     c.step();
     assert_eq!((first, c.result(0, beyond)), (0, None));
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), MAX_OUTSTANDING as u64);
-    assert_eq!(c.gauge(0, "ENTRY", "waiting_messages"), 1);
+    assert_eq!(c.gauge(0, "ADMISSION", "waiting_messages"), 1);
     c.lose = Box::new(|_, _, _| false);
     c.install(&[0]);
     c.step();
@@ -315,7 +319,7 @@ fn a_late_acknowledgement_does_not_complete_a_send_that_could_reuse_its_id() {
     for cancel in [false, true] {
         let mut c = cluster(2);
         c.consuming[1] = false;
-        let short = app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
+        let short = app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
         let first = send(&mut c, cast(), short);
         c.step();
         if cancel {
@@ -362,7 +366,11 @@ fn a_member_that_does_not_receive_is_listed_as_such() {
 fn a_failure_that_comes_after_the_timeout_is_reported_by_the_next_send() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    send(
+        &mut c,
+        cast(),
+        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+    );
     c.run(SECOND);
     consume_as(&mut c, 1, crate::Disposition::Failed);
     c.resume(1);
@@ -396,7 +404,11 @@ fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its
         let is_receipt = |h: &RsvpHeader| level_of(h.id) == Some(SyncLevel::OnReceive);
         from == id(2) && matches!(header, Some(Header::Rsvp(h)) if is_receipt(h))
     });
-    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    send(
+        &mut c,
+        cast(),
+        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+    );
     c.run(SECOND);
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "it may have no RSVP");
     for _ in 0..ID_MASK {
@@ -415,10 +427,15 @@ fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its
 
 #[test]
 fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
-    let ids = [1, 2].map(|n| crate::tag::tagged(n << 32, n, crate::tag::FLUSH));
+    let ids = [1, 2]
+        .map(|n| crate::types::capabilities::tagged(n << 32, n, crate::types::capabilities::FLUSH));
     let mut c = Cluster::of(ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
     c.lose = Box::new(move |_, to, m| to == ids[1] && m.has(Flags::RSVP));
-    send(&mut c, cast(), app::Sync { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) });
+    send(
+        &mut c,
+        cast(),
+        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+    );
     c.run(SECOND);
     c.lose = Box::new(|_, _, _| false);
     // The answer to a probe; the serial number of the first message is 0 or 1.

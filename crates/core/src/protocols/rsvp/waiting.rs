@@ -3,12 +3,13 @@
 use super::probes::SyncMulticast;
 use super::reports::Reporter;
 use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
-use crate::app::{SyncEnd, SyncOutcome, SyncRequest};
+use crate::stack::app::{SyncEnd, SyncOutcome, SyncRequest};
+use crate::types::capabilities;
 use crate::wire::header::{RsvpHeader, RsvpKind};
 use crate::wire::{Address, Flags, Header, Hints, ProtId};
 use crate::{
     Answer, AppEvent, Cx, Dir, Event, Flow, Message, OpId, Query, SendRefusal, SendToken,
-    SyncLevel, Time, TimerKey, Trace, Uuid, View, ViewId, Withdrawal, tag,
+    SyncLevel, Time, TimerKey, Trace, Uuid, View, ViewId, Withdrawal,
 };
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use core::mem;
 
 /// A synchronous send that is not over.
 #[derive(Debug)]
-pub(super) struct Sync {
+pub(super) struct PendingSync {
     /// Who waits; `None`: nobody, only the id is in use (RSVP_NB).
     token: Option<SendToken>,
     pub(super) op: Option<OpId>,
@@ -95,7 +96,7 @@ impl Counters {
     }
 }
 
-impl Sync {
+impl PendingSync {
     /// Flow control let it pass: who is missing at `repeat_at` is sent it again.
     pub(super) fn admitted(&mut self, repeat_at: Time) {
         if !self.admitted {
@@ -160,7 +161,7 @@ impl Rsvp {
             SyncMulticast::of(msg, self.streams.view(), cx).filter(|_| subset.is_none());
         self.syncs.insert(
             id,
-            Sync {
+            PendingSync {
                 token,
                 op,
                 wire_id,
@@ -243,7 +244,7 @@ impl Rsvp {
     /// Handles an answer of `by`; docs/wire-extensions.md lists what its level bits mean.
     pub(super) fn acknowledged(&mut self, by: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
         let failed = level_of(wire_id).is_none();
-        if !tag::is_rgroups(by) {
+        if !capabilities::is_rgroups(by) {
             self.answerers.insert(by);
         }
         if let Entry::Occupied(mut late) = self.late_acks.entry((by, wire_id)) {
@@ -256,14 +257,15 @@ impl Rsvp {
             return;
         }
         let id = wire_id as u16 & ID_MASK;
-        let received = level_of(wire_id) == Some(SyncLevel::OnReceive) && tag::is_rgroups(by);
+        let received =
+            level_of(wire_id) == Some(SyncLevel::OnReceive) && capabilities::is_rgroups(by);
         if let Some(sync) = self.syncs.get_mut(&id).filter(|s| received && s.wire_id != wire_id)
             && !sync.have_it.contains(&by)
         {
             return sync.have_it.push(by);
         }
-        let says_more = by == cx.local() || tag::is_rgroups(by);
-        let ours = |s: &&mut Sync| {
+        let says_more = by == cx.local() || capabilities::is_rgroups(by);
+        let ours = |s: &&mut PendingSync| {
             s.wire_id == wire_id || (says_more && !received && s.level == SyncLevel::OnDeliver)
         };
         self.counters.acks_received += 1;
@@ -301,7 +303,7 @@ impl Rsvp {
     pub(super) fn missed(&mut self, by: Uuid, probe: u64, cx: &mut Cx<'_>) {
         let id = probe as u16 & ID_MASK;
         let probed =
-            |s: &&mut Sync| s.multicast.is_some_and(|o| o.probe_number(s.wire_id) == probe);
+            |s: &&mut PendingSync| s.multicast.is_some_and(|o| o.probe_number(s.wire_id) == probe);
         let Some(sync) = self.syncs.get_mut(&id).filter(probed) else { return };
         let Some(at) = sync.awaited.iter().position(|m| *m == by) else { return };
         sync.failed.push(sync.awaited.remove(at));
@@ -321,7 +323,7 @@ impl Rsvp {
         if sync.level == SyncLevel::OnDeliver {
             return;
         }
-        let stands_in = |m: &Uuid| !tag::is_rgroups(*m) && by.is_none_or(|by| by == *m);
+        let stands_in = |m: &Uuid| !capabilities::is_rgroups(*m) && by.is_none_or(|by| by == *m);
         let covered: Vec<Uuid> = sync.awaited.iter().copied().filter(stands_in).collect();
         sync.awaited.retain(|m| !covered.contains(m));
         sync.acknowledged.extend(&covered);
@@ -335,10 +337,10 @@ impl Rsvp {
     /// Once, before the first wait for a member that may not answer at all.
     fn warn_of_others(&mut self, id: u16, cx: &mut Cx<'_>) {
         let Some(sync) = self.syncs.get(&id).filter(|_| !self.warned) else { return };
-        let silent = |m: &&Uuid| !tag::is_rgroups(**m) && !self.answerers.contains(*m);
+        let silent = |m: &&Uuid| !capabilities::is_rgroups(**m) && !self.answerers.contains(*m);
         if let Some(member) = sync.awaited.iter().find(silent).copied() {
             self.warned = true;
-            cx.tell(AppEvent::MayHaveNoRsvp { member });
+            cx.notify_app(AppEvent::MayHaveNoRsvp { member });
         }
     }
 
@@ -388,7 +390,7 @@ impl Rsvp {
 
     pub(super) fn finish_if_complete(&mut self, id: u16, cx: &mut Cx<'_>) {
         // Copies that are still queued when nobody is awaited are for members that have left.
-        let complete = |s: &Sync| s.awaited.is_empty() && (s.admitted || s.unadmitted == 0);
+        let complete = |s: &PendingSync| s.awaited.is_empty() && (s.admitted || s.unadmitted == 0);
         if self.syncs.get(&id).is_some_and(complete) {
             self.finish(id, SyncEnd::Complete, cx);
         }
@@ -423,7 +425,7 @@ impl Rsvp {
             cx.resolve_sync(token, outcome);
         }
         // A JGroups member that has never answered probably has no RSVP.
-        let is_silent = |m: &mut Uuid| !tag::is_rgroups(*m) && !self.answerers.contains(m);
+        let is_silent = |m: &mut Uuid| !capabilities::is_rgroups(*m) && !self.answerers.contains(m);
         for member in sync.awaited.extract_if(.., is_silent) {
             *self.late_acks.entry((member, sync.wire_id)).or_default() += 1;
         }
@@ -435,7 +437,7 @@ impl Rsvp {
         }
     }
 
-    fn remove(&mut self, id: u16, cx: &mut Cx<'_>) -> Option<Sync> {
+    fn remove(&mut self, id: u16, cx: &mut Cx<'_>) -> Option<PendingSync> {
         let was_full = self.syncs.len() >= MAX_OUTSTANDING;
         let sync = self.syncs.remove(&id)?;
         cx.disarm(TimerKey(u64::from(id)));
@@ -443,7 +445,7 @@ impl Rsvp {
             cx.disarm(REMIND);
         }
         if was_full {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
         Some(sync)
     }
@@ -538,8 +540,9 @@ fn without_room(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
         _ => msg.length(),
     };
     let oob = msg.has(Flags::OOB);
-    let is_full = |m: &Uuid| match cx.ask_below(&Query::Room { dest: Some(*m), oob, bytes }) {
-        Some(Answer::Room(room)) => !room.immediate,
+    let is_full = |m: &Uuid| match cx.ask_below(&Query::SendCapacity { dest: Some(*m), oob, bytes })
+    {
+        Some(Answer::SendCapacity(room)) => !room.immediate,
         _ => false,
     };
     to.iter().copied().filter(is_full).collect()

@@ -7,13 +7,16 @@
 use super::Sequencer;
 use super::fragments::is_partial;
 use super::seen::Seen;
-use super::void::{ends_term, is_void};
+use super::stale_order::{ends_term, is_void};
 use crate::protocols::reliable::multicast_number;
+use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{self, Address, Decode, Header, ProtId, Reader};
+use crate::wire::{
+    Address, Decode, Header, ProtId, Reader, {self},
+};
 use crate::{
     Answer, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Message, Ordered, Pool, Query,
-    Receipt, Trace, Uuid, View, tag,
+    Receipt, Trace, Uuid, View,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -226,7 +229,7 @@ impl Delivering {
 
 pub(super) fn settle(from: Uuid, receipt: Receipt, cx: &mut Cx<'_>) {
     if receipt.pool != Pool::Exempt {
-        cx.settle(Consumed::one(from, receipt));
+        cx.mark_consumed(Consumed::one(from, receipt));
     }
 }
 
@@ -259,9 +262,9 @@ impl Sequencer {
         }
         let in_office = self.sequencer() == Some(src);
         // A member of JGroups may have ordered it before it knew of this view; others deliver it.
-        let late = !tag::is_rgroups(src) && self.delivering.former.contains(&src);
+        let late = !capabilities::is_rgroups(src) && self.delivering.former.contains(&src);
         #[cfg(feature = "mutants")]
-        let late = late || cx.mutant(crate::mutants::Mutant::EverybodyOrders);
+        let late = late || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
         if in_office || late {
             self.deliver_all(src, ordered, cx);
         } else if self.delivering.early() + ordered.len() <= MOST_EARLY {
@@ -297,8 +300,8 @@ impl Sequencer {
             senders.into_iter().filter(|m| before.contains(*m) && !view.contains(*m)).collect();
         of.extend(cuts_stream_short(before, view, cx.local()).then_some(src));
         if !of.is_empty() {
-            cx.trace(|| Trace::TailUnknown { of: of.clone() });
-            cx.tell(AppEvent::TailUnknown { of });
+            cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
+            cx.notify_app(AppEvent::FlushIncomplete { of });
         }
         cx.raise(Dir::Up, Event::View(Arc::clone(view)));
         self.deliver_all(src, beyond, cx);
@@ -398,7 +401,7 @@ impl Sequencer {
         }
     }
 
-    /// Raises `TailUnknown` if a discarded message was ordered before the view that removed its
+    /// Raises `FlushIncomplete` if a discarded message was ordered before the view that removed its
     /// sender. Members that did not lag behind the sequencer have delivered it.
     fn report_if_tail(&mut self, sender: Uuid, ordered: Ordered, cx: &mut Cx<'_>) {
         if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.own) {
@@ -409,7 +412,7 @@ impl Sequencer {
             && self.delivering.reported.insert(sender)
         {
             cx.trace(|| Trace::OrderedTailDiscarded { of: sender });
-            cx.tell(AppEvent::TailUnknown { of: [sender].into() });
+            cx.notify_app(AppEvent::FlushIncomplete { of: [sender].into() });
         }
     }
 
@@ -432,7 +435,7 @@ impl Sequencer {
         }
         let awaited = returned.as_ref().is_none_or(|r| r.awaited);
         let seen = &mut self.delivering.seen;
-        let mut is_new = || match partial && tag::is_rgroups(sender) {
+        let mut is_new = || match partial && capabilities::is_rgroups(sender) {
             true => !seen.has(sender, seqno),
             false => seen.note(sender, seqno),
         };
@@ -442,7 +445,7 @@ impl Sequencer {
             if self.delivering.reunited.contains(&sender) {
                 cx.raise(Dir::Down, Event::DeliveredInAnotherView);
             }
-            if !own && !partial && tag::is_rgroups(sender) {
+            if !own && !partial && capabilities::is_rgroups(sender) {
                 cx.raise(Dir::Up, Event::OrderedAgain { author: sender, seqno });
             }
             return false;
@@ -472,8 +475,8 @@ fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
     view.is_merge()
         && view.contains(sequencer)
         && (view.coordinator() != sequencer || !stays(sequencer))
-        && tag::is_rgroups(sequencer)
-        && !tag::repairs_tails(local)
+        && capabilities::is_rgroups(sequencer)
+        && !capabilities::repairs_tails(local)
         && before.members.iter().any(|m| *m != local && stays(*m))
 }
 

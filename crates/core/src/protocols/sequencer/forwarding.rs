@@ -8,10 +8,14 @@
 use super::fragments::is_partial;
 use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequencer, Waits};
 use crate::protocols::flow::fragment_of;
-use crate::queued::{Entry, Path};
+use crate::stack::queued::{Entry, Path};
+use crate::stack::size;
+use crate::types::capabilities;
 use crate::wire::header::{Sequencer2Header, SequencerKind};
-use crate::wire::{self, Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
-use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, size, tag};
+use crate::wire::{
+    Body, Encode, Flags, Header, Hints, ProtId, Wrapped, {self},
+};
+use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -74,7 +78,7 @@ pub(super) enum Pace {
 impl Pace {
     /// A sequencer of this toolkit keeps what comes before the view.
     pub(super) fn towards(sequencer: Uuid) -> Self {
-        match tag::is_rgroups(sequencer) {
+        match capabilities::is_rgroups(sequencer) {
             true => Pace::Free,
             false => Pace::OneByOne(0),
         }
@@ -316,7 +320,7 @@ impl Sequencer {
         self.own.push(msg);
         let orders = self.orders(cx.local());
         #[cfg(feature = "mutants")]
-        let orders = orders || cx.mutant(crate::mutants::Mutant::EverybodyOrders);
+        let orders = orders || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
         if orders {
             self.ordering.queue_own();
         }

@@ -4,10 +4,12 @@
 //! ordered again after a merge or a change of sequencer, and FRAG2 discards those that it has.
 
 use super::delivering::unwrap;
-use super::void::is_void;
+use super::stale_order::is_void;
 use crate::Uuid;
 use crate::wire::header::{FragHeader, SequencerKind};
-use crate::wire::{self, Header, ProtId};
+use crate::wire::{
+    Header, ProtId, {self},
+};
 
 fn header(m: &wire::Message) -> Option<FragHeader> {
     match m.headers.get(ProtId::FRAG2)? {

@@ -19,23 +19,26 @@ mod delivering;
 mod forwarding;
 mod fragments;
 mod ordering;
-mod rows;
+mod runs;
 mod seen;
+mod stale_order;
 #[cfg(test)]
 mod tests;
 mod uniform;
-mod void;
 
 pub(crate) use fragments::ordered_fragment;
-pub(crate) use void::void_if_relieved;
+pub(crate) use stale_order::void_if_relieved;
 
-use crate::event::{Rest, Room};
 use crate::protocols::flow::RefusedWhole;
+use crate::stack::event::{Outstanding, SendCapacity};
+use crate::types::capabilities;
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{self, Flags, Header, Hints, ProtId};
+use crate::wire::{
+    Flags, Header, Hints, ProtId, {self},
+};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Pool, Protocol,
-    Query, Row, RowFlow, SendRefusal, Service, Spec, TimerKey, Traffic, Uuid, View, tag,
+    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
+    Pool, Protocol, Query, RunFlow, SendRefusal, Spec, TimerKey, Traffic, Uuid, View,
 };
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -171,7 +174,7 @@ impl Sequencer {
         if self.in_line.is_none() && self.is_settled(cx) {
             let orders = self.orders(cx.local());
             #[cfg(feature = "mutants")]
-            let orders = orders || cx.mutant(crate::mutants::Mutant::EverybodyOrders);
+            let orders = orders || cx.mutant(crate::stack::mutants::Mutant::EverybodyOrders);
             match orders {
                 true => self.order_waiting(cx),
                 false => self.forward_waiting(cx),
@@ -196,15 +199,15 @@ impl Sequencer {
     fn tell_of_room(&mut self, cx: &mut Cx<'_>) {
         let full = self.own.is_full();
         if core::mem::replace(&mut self.was_full, full) && !full {
-            cx.raise(Dir::Up, Event::RoomAgain);
+            cx.raise(Dir::Up, Event::Writable);
         }
     }
 
     /// What is free here for messages of the application.
-    fn room(&self) -> Room {
+    fn room(&self) -> SendCapacity {
         let immediate = self.in_line.is_none() && self.own.waiting() == 0;
         let (free_bytes, free_messages) = self.own.free();
-        Room {
+        SendCapacity {
             line_open: !self.own.is_full(),
             immediate,
             credit: if immediate { free_bytes } else { 0 },
@@ -246,10 +249,10 @@ impl Sequencer {
         }
         self.uniform.leave_view(view, cx);
         // Without tail repair, a returning sequencer must tell new forwards from late ones.
-        let returns = self.delivering.is_relieved(next) && !tag::repairs_tails(local);
+        let returns = self.delivering.is_relieved(next) && !capabilities::repairs_tails(local);
         if let Some(before) = before.as_deref().filter(|_| former == Some(local) && next != local) {
             self.ordering.end_term(before);
-            void::announce_end_of_term(view, cx);
+            stale_order::announce_end_of_term(view, cx);
         }
         self.delivering.enter(former, view, local);
         self.ordering.forget_leavers(view, cx);
@@ -263,12 +266,14 @@ impl Sequencer {
             self.ordering.resign(cx);
             let kept = former.is_none() || self.config.flush_forward_table;
             #[cfg(feature = "mutants")]
-            let kept = kept && !cx.mutant(crate::mutants::Mutant::ForwardedOnce);
-            let announced = (view.reunites(local, next) || returns) && tag::is_rgroups(next);
+            let kept = kept && !cx.mutant(crate::stack::mutants::Mutant::ForwardedOnce);
+            let announced =
+                (view.reunites(local, next) || returns) && capabilities::is_rgroups(next);
             let announced = announced.then(|| ordering::view_number(view));
             let rewinds = kept;
             #[cfg(feature = "mutants")]
-            let rewinds = rewinds && !cx.mutant(crate::mutants::Mutant::FragmentsNotRepeated);
+            let rewinds =
+                rewinds && !cx.mutant(crate::stack::mutants::Mutant::FragmentsNotRepeated);
             if rewinds {
                 self.own.rewind();
             }
@@ -297,9 +302,9 @@ fn is_outside(m: &wire::Message) -> bool {
 }
 
 /// What flow control below says; without it there is room for everything.
-fn room_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<Room> {
-    match cx.ask_below(&Query::Room { dest, oob: false, bytes }) {
-        Some(Answer::Room(room)) => Some(room),
+fn room_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendCapacity> {
+    match cx.ask_below(&Query::SendCapacity { dest, oob: false, bytes }) {
+        Some(Answer::SendCapacity(room)) => Some(room),
         _ => None,
     }
 }
@@ -350,11 +355,11 @@ impl Protocol for Sequencer {
                 consumed: true,
                 ..Interests::default()
             },
-            provides: &[Service::TotalOrder],
+            provides: &[Facility::TotalOrder],
             needs_below: &[
-                Service::Membership,
-                Service::ReliableMulticast,
-                Service::ReliableUnicast,
+                Facility::Membership,
+                Facility::ReliableMulticast,
+                Facility::ReliableUnicast,
             ],
             needs_above: &[],
         }
@@ -379,12 +384,12 @@ impl Protocol for Sequencer {
         Flow::Stop
     }
 
-    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.send_row(row, cx)
+    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.send_run(row, cx)
     }
 
-    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.receive_row(row, cx)
+    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.receive_run(row, cx)
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
@@ -444,14 +449,14 @@ impl Protocol for Sequencer {
 
     fn on_consumed(&mut self, what: &Consumed, cx: &mut Cx<'_>) {
         if let Some(owed) = self.delivering.owed(what) {
-            cx.settle(owed);
+            cx.mark_consumed(owed);
         }
     }
 
     fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
         match q {
-            Query::Room { dest: None, oob: false, .. } if self.view.is_some() => {
-                Some(Answer::Room(self.room()))
+            Query::SendCapacity { dest: None, oob: false, .. } if self.view.is_some() => {
+                Some(Answer::SendCapacity(self.room()))
             }
             Query::DeliveredUpTo { of, multicast: true } if self.sequencer() == Some(*of) => {
                 self.uniform.delivered().map(Answer::Number)
@@ -461,7 +466,7 @@ impl Protocol for Sequencer {
                     Some(line) => line.by.clone(),
                     None => self.sequencer().into_iter().collect(),
                 };
-                Some(Answer::Rest(Rest { count: self.own.len() as u64, by }))
+                Some(Answer::Outstanding(Outstanding { count: self.own.len() as u64, by }))
             }
             Query::Queued(filter) if filter.dest.is_none() => filter.answer(self.own.queued()),
             Query::HeldForView(of) if self.delivering.holds(*of, self.sequencer()) => {

@@ -4,11 +4,14 @@
 //! the sequencer, as its sender has a view already that this member will have soon, waits here until
 //! that view is installed, or until it is delivered through another sequencer.
 
-use super::{Budget, Sequencer, Waits, forwarding, rows};
-use crate::row::{Order, Row};
+use super::{Budget, Sequencer, Waits, forwarding, runs};
+use crate::types::capabilities;
+use crate::types::message_run::{MessageRun, Order};
 use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{self, Body, Encode, Flags, Header, ProtId, Wrapped};
-use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, tag};
+use crate::wire::{
+    Body, Encode, Flags, Header, ProtId, Wrapped, {self},
+};
+use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -143,7 +146,7 @@ impl Ordering {
 
     /// This member was the sequencer of `before`, and is not any more.
     pub(super) fn end_term(&mut self, before: &View) {
-        self.former_clients.extend(before.members.iter().filter(|m| tag::is_rgroups(**m)));
+        self.former_clients.extend(before.members.iter().filter(|m| capabilities::is_rgroups(**m)));
     }
 
     /// Nobody delivers what is ordered of who is not in the view.
@@ -159,7 +162,7 @@ impl Ordering {
     /// In this view. Members of JGroups say nothing.
     pub(super) fn reunite(&mut self, view: &View, cx: &mut Cx<'_>) {
         let local = cx.local();
-        let apart = |m: &&Uuid| tag::is_rgroups(**m) && view.reunites(local, **m);
+        let apart = |m: &&Uuid| capabilities::is_rgroups(**m) && view.reunites(local, **m);
         self.begin_anew = match view.coordinator() == local {
             true => view.members.iter().filter(apart).copied().collect(),
             false => BTreeSet::new(),
@@ -210,7 +213,7 @@ fn stays(f: &Forwarded, view: &View, cx: &mut Cx<'_>) -> bool {
 
 fn settle(c: Consumed, cx: &mut Cx<'_>) {
     if c.pool != Pool::Exempt {
-        cx.settle(c);
+        cx.mark_consumed(c);
     }
 }
 
@@ -253,7 +256,7 @@ impl Sequencer {
                 receipt,
             };
             // Of several in one, the last returns the credit of all.
-            while let Some((first, next)) = rows::split_off_first(&mut rest) {
+            while let Some((first, next)) = runs::split_off_first(&mut rest) {
                 self.take_forwarded(forwarded(seqno, first, Receipt::default()), cx);
                 seqno = next;
             }
@@ -297,7 +300,7 @@ impl Sequencer {
             }
             f.settle(cx);
             f.receipt = Receipt::default();
-            !tag::repairs_tails(f.from) && !f.late
+            !capabilities::repairs_tails(f.from) && !f.late
         });
     }
 
@@ -315,7 +318,7 @@ impl Sequencer {
         let mut budget = Budget::of(None);
         let mut settled: Vec<Consumed> = Vec::new();
         loop {
-            if self.ordering.waiting() > 1 && self.order_row(&mut budget, &mut settled, cx) {
+            if self.ordering.waiting() > 1 && self.order_run(&mut budget, &mut settled, cx) {
                 continue;
             }
             let Some(turn) = self.ordering.turns.pop_front() else { break };
@@ -344,11 +347,11 @@ impl Sequencer {
                 }
             }
         }
-        settled.into_iter().for_each(|c| cx.settle(c));
+        settled.into_iter().for_each(|c| cx.mark_consumed(c));
     }
 
     /// Multicasts as a row what is next and can be in one. Whether there was anything.
-    fn order_row(
+    fn order_run(
         &mut self,
         budget: &mut Budget,
         settled: &mut Vec<Consumed>,
@@ -375,7 +378,7 @@ impl Sequencer {
             return false;
         }
         self.counters.broadcast += payloads.len() as u64;
-        cx.row_down(Row { order: Order::Wrapped, ..Row::sent(cx.local(), payloads) });
+        cx.run_down(MessageRun { order: Order::Wrapped, ..MessageRun::sent(cx.local(), payloads) });
         true
     }
 }

@@ -4,7 +4,8 @@
 //! In JGroups several threads of a sender may overtake each other between number and forwarding:
 //! of such a sender the last numbers are remembered one by one.
 
-use crate::{Uuid, View, tag};
+use crate::types::capabilities;
+use crate::{Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 
 /// Members that left are remembered too: they may come back with what was delivered before.
@@ -51,7 +52,7 @@ impl Seen {
 
     /// This number is delivered now; `false` if it was before.
     pub(super) fn note(&mut self, sender: Uuid, seqno: i64) -> bool {
-        let in_order = tag::is_rgroups(sender);
+        let in_order = capabilities::is_rgroups(sender);
         if in_order && let Some(numbers) = self.senders.get_mut(&sender) {
             let before = numbers.highest;
             numbers.highest = before.max(seqno);
@@ -101,8 +102,8 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
-    use crate::testkit_cluster::tagged;
+    use crate::testing::cluster::tagged;
+    use crate::testing::solo::id;
 
     #[test]
     fn of_members_of_this_toolkit_everything_up_to_the_highest_was_delivered() {

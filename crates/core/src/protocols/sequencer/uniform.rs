@@ -5,10 +5,13 @@
 //! others follow. What still waits when the view ends is delivered behind [`AppEvent::NotUniform`].
 
 use crate::protocols::reliable::multicast_number;
+use crate::types::capabilities;
 use crate::wire::header::Sequencer2Header;
-use crate::wire::{self, Body, Flags, Header, ProtId};
+use crate::wire::{
+    Body, Flags, Header, ProtId, {self},
+};
 use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, DropReason, Query, Row, TimerKey, Uuid, View, tag,
+    Answer, AppEvent, Batch, Consumed, Cx, DropReason, MessageRun, Query, TimerKey, Uuid, View,
 };
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -57,28 +60,28 @@ struct Held {
 #[derive(Debug)]
 enum Ordered {
     Batch(Batch),
-    Row(Row),
+    Run(MessageRun),
 }
 
 impl Ordered {
     fn deliver(self, cx: &mut Cx<'_>) {
         match self {
             Ordered::Batch(batch) => cx.deliver_up(batch),
-            Ordered::Row(row) => cx.row_up(row),
+            Ordered::Run(row) => cx.run_up(row),
         }
     }
 
     fn src(&self) -> Uuid {
         match self {
             Ordered::Batch(batch) => batch.src,
-            Ordered::Row(row) => row.src,
+            Ordered::Run(row) => row.src,
         }
     }
 
     fn len(&self) -> usize {
         match self {
             Ordered::Batch(batch) => batch.len(),
-            Ordered::Row(row) => row.len(),
+            Ordered::Run(row) => row.len(),
         }
     }
 }
@@ -103,12 +106,12 @@ impl Uniform {
     }
 
     /// As [`Uniform::deliver`].
-    pub(super) fn deliver_row(&mut self, row: Row, cx: &mut Cx<'_>) {
+    pub(super) fn deliver_run(&mut self, row: MessageRun, cx: &mut Cx<'_>) {
         match row.span().filter(|_| self.wanted) {
             Some((_, first, last)) => {
-                self.held.push_back(Held { what: Ordered::Row(row), first, last })
+                self.held.push_back(Held { what: Ordered::Run(row), first, last })
             }
-            None => cx.row_up(row),
+            None => cx.run_up(row),
         }
     }
 
@@ -138,7 +141,7 @@ impl Uniform {
                 }
                 None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
             }
-            cx.settle(Consumed::one(src, m.receipt));
+            cx.mark_consumed(Consumed::one(src, m.receipt));
             false
         });
     }
@@ -154,7 +157,7 @@ impl Uniform {
 
     /// Says what is new, and delivers what all have.
     pub(super) fn advance(&mut self, view: &View, cx: &mut Cx<'_>) {
-        if !view.members.iter().all(|m| tag::is_rgroups(*m)) {
+        if !view.members.iter().all(|m| capabilities::is_rgroups(*m)) {
             return self.give_up(cx);
         }
         let (sequencer, number) = (view.coordinator(), view.id.id);
@@ -197,7 +200,7 @@ impl Uniform {
 
     fn give_up(&mut self, cx: &mut Cx<'_>) {
         if !self.held.is_empty() && !core::mem::replace(&mut self.in_view.warned, true) {
-            cx.tell(AppEvent::NotUniform);
+            cx.notify_app(AppEvent::NotUniform);
         }
         self.held.drain(..).for_each(|h| h.what.deliver(cx));
     }

@@ -2,7 +2,7 @@
 //! the first one after a stability, or after our own last report, came; so an age is never too low,
 //! and too high by at most the time between two reports.
 
-use crate::event::Unstable;
+use crate::stack::event::Unstable;
 use crate::{ReferenceDigest, Time, Uuid, View};
 use alloc::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ impl Ages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::{id, view};
+    use crate::testing::solo::{id, view};
     use crate::wire::SeqnoPair;
     use core::time::Duration;
 

@@ -1,11 +1,15 @@
 //! The coordinator's part: collecting reports, telling what is stable, and telling it again to those
 //! who seem not to know. The last of these any member can do that has heard it.
 
-use super::form::{self, Form};
+use super::form::{
+    Form, {self},
+};
 use super::round::Round;
 use super::{RESEND_PAUSE, Stable};
 use crate::wire::header::StableKind;
-use crate::wire::{self, Hints};
+use crate::wire::{
+    Hints, {self},
+};
 use crate::{Cx, ReferenceDigest, Time, Uuid, View};
 use alloc::vec::Vec;
 use bytes::Bytes;

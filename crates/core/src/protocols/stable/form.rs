@@ -2,12 +2,13 @@
 //! and, where every member of the view understands it, numbers alone (see `StablePayload` of the wire
 //! crate), which go from one member to one other and never to the group.
 
+use crate::types::capabilities;
 use crate::wire::header::{StableHeader, StableKind};
 use crate::wire::{
-    self, Body, Changes, Decode, Encode, Flags, Header, Object, ProtId, StablePayload,
-    StablePayloadKind,
+    Body, Changes, Decode, Encode, Flags, Header, Object, ProtId, StablePayload, StablePayloadKind,
+    {self},
 };
-use crate::{Digest, Message, ReferenceDigest, Uuid, View, tag};
+use crate::{Digest, Message, ReferenceDigest, Uuid, View};
 use bytes::Bytes;
 
 /// How the members of a view report.
@@ -23,7 +24,7 @@ pub(super) enum Form {
 impl Form {
     /// The form of a view: a question that all its members answer alike.
     pub(super) fn of(view: &View) -> Self {
-        match view.members.iter().all(|m| tag::refers_to_views(*m)) {
+        match view.members.iter().all(|m| capabilities::refers_to_views(*m)) {
             true => Form::Reference,
             false => Form::Named,
         }

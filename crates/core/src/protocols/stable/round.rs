@@ -1,7 +1,7 @@
 //! The tally of one round, at the coordinator: the least delivered and the highest received number of
 //! each member. It is the one digest that is kept between messages, and only there.
 
-use crate::event::HeldBack;
+use crate::stack::event::HeldBack;
 use crate::wire::SeqnoPair;
 use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;

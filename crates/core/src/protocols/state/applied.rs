@@ -3,8 +3,9 @@
 //! A sender that was cut off forwards again what has not come back to it. That has a new place in the
 //! sequencer's stream, so the digest of a state does not say that the state contains it. These numbers do.
 
+use crate::types::capabilities;
 use crate::wire::SeqnoPair;
-use crate::{Digest, Uuid, View, tag};
+use crate::{Digest, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -43,7 +44,7 @@ impl Applied {
 
     /// The application gets the messages from `first` to `last`, unless it has the first: then `false`.
     pub(super) fn advance(&mut self, sender: Uuid, first: i64, last: i64) -> bool {
-        if !tag::is_rgroups(sender) {
+        if !capabilities::is_rgroups(sender) {
             return true;
         }
         let known = self.senders.entry(sender).or_default();
@@ -71,7 +72,7 @@ impl Applied {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit_cluster::tagged;
+    use crate::testing::cluster::tagged;
 
     #[test]
     fn members_and_the_last_that_left_are_remembered() {

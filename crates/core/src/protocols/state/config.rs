@@ -1,8 +1,8 @@
 //! The settings of the three protocols.
 
 use super::dialect::Dialect;
-use crate::attributes::ByteSize;
-use crate::bind_addr::BindAddr;
+use crate::types::attributes::ByteSize;
+use crate::types::bind_addr::BindAddr;
 use core::net::IpAddr;
 use core::time::Duration;
 

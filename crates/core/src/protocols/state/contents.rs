@@ -4,7 +4,9 @@
 //! messages that the application never gets: those sent before a join or during a partition, and
 //! the member's own messages without loopback. [`Contents`] records what did reach the application.
 
-use crate::wire::{self, SeqnoPair};
+use crate::wire::{
+    SeqnoPair, {self},
+};
 use crate::{Digest, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -7,9 +7,12 @@ use super::contents::Contents;
 use super::dialect::{Dialect, Said};
 use super::held::Contained;
 use super::own_digest;
+use crate::types::capabilities;
 use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
-use crate::wire::{self, Body, Header, ProtId, SeqnoPair};
-use crate::{Answer, Cx, Digest, Message, Query, Uuid, tag};
+use crate::wire::{
+    Body, Header, ProtId, SeqnoPair, {self},
+};
+use crate::{Answer, Cx, Digest, Message, Query, Uuid};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -53,7 +56,7 @@ impl Cut {
         body: Body,
     ) -> Message {
         let mut m = dialect.message(to, StreamingKind::Response, Some(&self.digest), socket, body);
-        if !tag::is_rgroups(to) {
+        if !capabilities::is_rgroups(to) {
             return m;
         }
         if !self.applied.is_empty() {
@@ -162,7 +165,7 @@ impl History {
         if self.held_for_view {
             return Some(Obstacle::HeldForView);
         }
-        if !tag::is_rgroups(requester) {
+        if !capabilities::is_rgroups(requester) {
             // It cannot say what it had, and drops the beginnings of messages that are cut in two.
             return (self.ahead || !self.half.is_empty()).then_some(Obstacle::Passing);
         }
@@ -190,7 +193,9 @@ impl History {
     pub(super) fn digest_for(&self, requester: Uuid, wanted: &Digest) -> Digest {
         let mut digest = self.delivered.clone();
         let gone = self.former.iter().filter(|(m, _)| self.delivered.get(*m).is_none());
-        for (age, &(m, delivered)) in gone.enumerate().filter(|_| tag::is_rgroups(requester)) {
+        for (age, &(m, delivered)) in
+            gone.enumerate().filter(|_| capabilities::is_rgroups(requester))
+        {
             if age < LATEST_FORMER || wanted.get(m).is_some() {
                 digest.set(m, SeqnoPair { delivered, received: delivered });
             }

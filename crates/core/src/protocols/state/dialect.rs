@@ -3,7 +3,9 @@
 use crate::wire::header::{
     StateTransferHeader, StateTransferKind, StreamingHeader, StreamingKind as Kind,
 };
-use crate::wire::{self, Header, IpAddress, ProtId};
+use crate::wire::{
+    Header, IpAddress, ProtId, {self},
+};
 use crate::{Digest, Message, Uuid};
 use alloc::boxed::Box;
 use core::net::SocketAddr;

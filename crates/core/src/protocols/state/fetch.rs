@@ -16,12 +16,15 @@ use super::dialect::{Dialect, Said};
 use super::held::{Held, Item};
 use super::incoming::Incoming;
 use super::{FETCH, StateTransfer, own_digest};
-use crate::app::{FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome};
+use crate::stack::app::{
+    FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome,
+};
+use crate::types::capabilities;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
 use crate::{
     AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid,
-    View, tag,
+    View,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -216,12 +219,12 @@ impl StateTransfer {
             a.had.set(m, a.had.get(m).unwrap_or_default());
         }
         // A member of this toolkit waits until it has what we have.
-        let had = tag::is_rgroups(provider).then_some(&a.had);
+        let had = capabilities::is_rgroups(provider).then_some(&a.had);
         let dialect = self.settings.dialect;
         let mut m = dialect.message(provider, StreamingKind::Request, had, None, Body::Empty);
         m.flags |= Flags::DONT_BUNDLE | Flags::OOB | Flags::SKIP_BARRIER;
         super::outgoing::exempt(&mut m, provider);
-        if tag::is_rgroups(provider) {
+        if capabilities::is_rgroups(provider) {
             PartialMessages::now(cx).add_to(&mut m);
         }
         cx.send_down(m);
@@ -334,7 +337,7 @@ impl StateTransfer {
         let Fetch::Asking(a) = &mut self.fetch else { return };
         if matches!(a.step, Step::Asked { provider, .. } if provider == src) {
             for credit in a.held.take_credit(self.settings.max_held_bytes / 2) {
-                cx.settle(credit);
+                cx.mark_consumed(credit);
             }
         }
     }
@@ -460,7 +463,7 @@ impl StateTransfer {
         let left_out = self.contained.leave_out(batch);
         for owed in left_out.owed {
             self.counters.left_out += 1;
-            cx.settle(owed);
+            cx.mark_consumed(owed);
         }
         if left_out.missing > 0 {
             report_missing(batch.src, left_out.missing, cx);
@@ -495,7 +498,7 @@ impl StateTransfer {
 
 fn report_missing(from: Uuid, count: u64, cx: &mut Cx<'_>) {
     cx.trace(|| Trace::MissingFromState { from, count });
-    cx.tell(AppEvent::MissingFromState { from, count });
+    cx.notify_app(AppEvent::MissingFromState { from, count });
 }
 
 /// What the exception of a peer says.

@@ -2,8 +2,7 @@
 
 use super::applied::Applied;
 use super::contents::{Contents, Inclusion};
-use crate::wire::Hints;
-use crate::wire::SeqnoPair;
+use crate::wire::{Hints, SeqnoPair};
 use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -190,7 +189,7 @@ impl Contained {
                     (Hints::MISSING_FROM_STATE, Disposition::Failed)
                 }
             };
-            if crate::rpc::calls::is_request(m) {
+            if crate::services::rpc::client::is_request(m) {
                 m.hints |= hint;
                 return true;
             }

@@ -3,7 +3,8 @@
 
 use super::cut::Cut;
 use super::room::{RoomPayload, Wish};
-use crate::{Consumed, Message, Time, Uuid, tag};
+use crate::types::capabilities;
+use crate::{Consumed, Message, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -90,7 +91,7 @@ impl Incoming {
         }
         let idle = self.arrived == self.taken;
         // Members of other toolkits know their room by flow control, which is not seen here.
-        idle || tag::is_rgroups(self.provider) && self.arrived < self.granted
+        idle || capabilities::is_rgroups(self.provider) && self.arrived < self.granted
     }
 
     /// Whether the application has everything there is.
@@ -100,7 +101,7 @@ impl Incoming {
 
     /// When the provider must be told again, if it is to be told at all.
     pub(super) fn repeat_at(&self) -> Option<Time> {
-        let tells = tag::is_rgroups(self.provider) && !self.sent_all;
+        let tells = capabilities::is_rgroups(self.provider) && !self.sent_all;
         tells.then(|| self.told.max(self.moved) + REPEAT)
     }
 

@@ -33,15 +33,17 @@ use self::dialect::Dialect;
 use self::fetch::Fetch;
 use self::room::RoomPayload;
 use self::serve::Serving;
-use crate::app::StateEnd;
-use crate::batch::Marks;
-use crate::protocol::{Interests, Protocol, Service, Spec, Traffic};
-use crate::size::LARGEST;
+use crate::stack::app::StateEnd;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::stack::size::LARGEST;
+use crate::types::batch::Marks;
 use crate::wire::header::StreamingKind;
-use crate::wire::{self, Flags};
+use crate::wire::{
+    Flags, {self},
+};
 use crate::{
-    Answer, Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Group, Query, Row, RowFlow,
-    SendRefusal, TimerKey, Uuid,
+    Answer, Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Group, MessageRun, Query,
+    RunFlow, SendRefusal, TimerKey, Uuid,
 };
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -112,7 +114,7 @@ impl StateTransfer {
         });
         for (header, m) in taken {
             let Some(said) = self.settings.dialect.read(header) else {
-                cx.settle(Consumed::one(src, m.receipt));
+                cx.mark_consumed(Consumed::one(src, m.receipt));
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
                 continue;
             };
@@ -121,7 +123,7 @@ impl StateTransfer {
                 self.part(src, &m, cx);
                 continue;
             }
-            cx.settle(Consumed::one(src, m.receipt));
+            cx.mark_consumed(Consumed::one(src, m.receipt));
             if said.kind == StreamingKind::Failure && m.has(Flags::NO_RELIABILITY) {
                 self.cut_delayed(src, cx);
                 continue;
@@ -171,11 +173,11 @@ impl Protocol for StateTransfer {
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[Service::StateTransfer],
+            provides: &[Facility::StateTransfer],
             needs_below: &[
-                Service::ReliableMulticast,
-                Service::ReliableUnicast,
-                Service::Membership,
+                Facility::ReliableMulticast,
+                Facility::ReliableUnicast,
+                Facility::Membership,
             ],
             needs_above: &[],
         }
@@ -195,18 +197,18 @@ impl Protocol for StateTransfer {
         }
     }
 
-    fn row_up(&mut self, row: &mut Row, _cx: &mut Cx<'_>) -> RowFlow {
+    fn run_up(&mut self, row: &mut MessageRun, _cx: &mut Cx<'_>) -> RunFlow {
         let passes = !self.concerns(row.numbered_by())
             && row
                 .own_span()
                 .is_none_or(|(first, last)| self.contained.applied.advance(row.src, first, last));
         if !passes {
-            return RowFlow::Apart;
+            return RunFlow::Split;
         }
         if let Some((_, _, last)) = row.span() {
             self.contained.contents.add(row.numbered_by(), last);
         }
-        RowFlow::Pass
+        RunFlow::Pass
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -313,7 +315,5 @@ fn own_digest(cx: &Cx<'_>) -> Digest {
     digest
 }
 
-#[cfg(test)]
-mod stream_tests;
 #[cfg(test)]
 mod tests;

@@ -9,11 +9,14 @@ use super::StateTransfer;
 use super::dialect::Dialect;
 use super::room::{RoomPayload, Wish};
 use super::serve::Step;
-use crate::protocols::suspensions::Suspension;
-use crate::size::carried_below;
+use crate::stack::size::carried_below;
+use crate::types::capabilities;
+use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
-use crate::wire::{self, Body, Headers};
-use crate::{AppEvent, Cx, Dir, DropReason, Event, SendRefusal, SendToken, Time, Trace, Uuid, tag};
+use crate::wire::{
+    Body, Headers, {self},
+};
+use crate::{AppEvent, Cx, Dir, DropReason, Event, SendRefusal, SendToken, Time, Trace, Uuid};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -92,12 +95,12 @@ impl StateTransfer {
     ) {
         let Some(Step::Asked { request, cut }) = self.serving.open.remove(&to) else { return };
         #[cfg(feature = "mutants")]
-        let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
+        let cut = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
             true => super::cut::Cut { digest: super::own_digest(cx), contents: None, ..cut },
             false => cut,
         };
         let mut m = cut.answer(self.settings.dialect, to, socket, Body::Empty);
-        let ours = tag::is_rgroups(to);
+        let ours = capabilities::is_rgroups(to);
         exempt(&mut m, to);
         cx.send_down(m);
         let room = match ours {
@@ -174,7 +177,7 @@ impl StateTransfer {
             cx.send_down(m);
         }
         if out.sent > before && !out.whole {
-            cx.tell(AppEvent::StateSent { request: out.request, bytes: out.sent });
+            cx.notify_app(AppEvent::StateSent { request: out.request, bytes: out.sent });
         }
         self.counters.bytes_sent += out.sent - before;
         if let Room::Credit { .. } = out.room
@@ -259,13 +262,13 @@ impl StateTransfer {
         match self.serving.open.remove(&to) {
             Some(Step::Giving(out)) => {
                 cx.trace(|| Trace::State { what: "abandoned", with: to });
-                cx.tell(AppEvent::StateAbandoned { request: out.request, why });
+                cx.notify_app(AppEvent::StateAbandoned { request: out.request, why });
                 if let Some(token) = out.token() {
                     cx.resolve(token, Err(SendRefusal::NotMember(to)));
                 }
             }
             Some(Step::Asked { request, .. }) => {
-                cx.tell(AppEvent::StateAbandoned { request, why });
+                cx.notify_app(AppEvent::StateAbandoned { request, why });
             }
             Some(Step::Waiting { .. }) | None => {}
         }
@@ -295,7 +298,7 @@ impl StateTransfer {
 
 /// Between rgroups members a state transfer is control traffic: `STATE.window` bounds it.
 pub(super) fn exempt(m: &mut wire::Message, to: Uuid) {
-    if tag::is_rgroups(to) {
+    if capabilities::is_rgroups(to) {
         m.mark_control();
     }
 }

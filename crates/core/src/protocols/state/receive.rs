@@ -8,8 +8,9 @@ use super::fetch::{Fetch, Step};
 use super::incoming::Incoming;
 use super::room::{RoomPayload, Wish};
 use super::{FETCH, StateTransfer};
-use crate::app::{StateEnd, StateOutcome, TakeState, Taken};
-use crate::{Answer, AppEvent, Consumed, Cx, DropReason, Message, Query, Trace, Uuid, tag};
+use crate::stack::app::{StateEnd, StateOutcome, TakeState, Taken};
+use crate::types::capabilities;
+use crate::{Answer, AppEvent, Consumed, Cx, DropReason, Message, Query, Trace, Uuid};
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -40,7 +41,7 @@ impl StateTransfer {
         let (op, attempt) = (a.call.op, self.attempts);
         a.step = Step::Receiving(Incoming::new(src, attempt, cut, cx.now));
         cx.trace(|| Trace::State { what: "begins", with: src });
-        cx.tell(AppEvent::StateBegins { op, attempt, provider: src, socket });
+        cx.notify_app(AppEvent::StateBegins { op, attempt, provider: src, socket });
         self.tell_room(cx);
         self.look_again(cx);
     }
@@ -49,7 +50,7 @@ impl StateTransfer {
     pub(super) fn part(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
         let owed = Consumed::one(src, m.receipt);
         let Fetch::Asking(a) = &mut self.fetch else {
-            cx.settle(owed);
+            cx.mark_consumed(owed);
             return self.not_wanted(src, cx);
         };
         match &mut a.step {
@@ -57,12 +58,12 @@ impl StateTransfer {
                 let bytes = m.body.as_bytes().cloned().unwrap_or_default();
                 i.part(bytes.len() as u64, owed, cx.now);
                 self.counters.bytes_received += bytes.len() as u64;
-                cx.tell(AppEvent::StatePart { op: a.call.op, bytes });
+                cx.notify_app(AppEvent::StatePart { op: a.call.op, bytes });
             }
             // The rest of an earlier answer, before the one that is awaited.
-            Step::Asked { provider, .. } if *provider == src => cx.settle(owed),
+            Step::Asked { provider, .. } if *provider == src => cx.mark_consumed(owed),
             Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
-                cx.settle(owed);
+                cx.mark_consumed(owed);
                 self.not_wanted(src, cx);
             }
         }
@@ -77,7 +78,7 @@ impl StateTransfer {
         match &mut a.step {
             Step::Receiving(i) if i.provider == src => {
                 (i.sent_all, i.moved) = (true, cx.now);
-                cx.tell(AppEvent::StateEnds { op });
+                cx.notify_app(AppEvent::StateEnds { op });
                 self.complete(cx);
             }
             Step::Receiving(_) | Step::Asked { .. } | Step::Pausing { .. } => {
@@ -97,14 +98,14 @@ impl StateTransfer {
             Taken::Bytes(upto) => {
                 let by_socket = self.settings.dialect == Dialect::Socket;
                 for owed in i.took(*upto, by_socket, cx.now) {
-                    cx.settle(owed);
+                    cx.mark_consumed(owed);
                 }
                 self.tell_room(cx);
             }
             Taken::All => {
                 (i.taken_all, i.moved) = (true, cx.now);
                 for owed in i.took(u64::MAX, false, cx.now) {
-                    cx.settle(owed);
+                    cx.mark_consumed(owed);
                 }
                 self.complete(cx);
             }
@@ -136,7 +137,7 @@ impl StateTransfer {
     /// Something came of a member that is not asked (any more): it is told so.
     pub(super) fn not_wanted(&mut self, src: Uuid, cx: &mut Cx<'_>) {
         cx.drop_from_peer(DropReason::Stale, Some(src));
-        if self.settings.dialect == Dialect::Streamed && tag::is_rgroups(src) {
+        if self.settings.dialect == Dialect::Streamed && capabilities::is_rgroups(src) {
             let stop = RoomPayload { attempt: self.attempts, wish: Wish::Stop };
             cx.send_down(stop.message(src));
         }
@@ -146,12 +147,12 @@ impl StateTransfer {
     pub(super) fn give_up(&mut self, step: Step, cx: &mut Cx<'_>) {
         let Step::Receiving(i) = step else { return };
         let (provider, attempt) = (i.provider, i.attempt);
-        if !i.sent_all && !tag::is_rgroups(provider) && cx.is_member(provider) {
+        if !i.sent_all && !capabilities::is_rgroups(provider) && cx.is_member(provider) {
             self.unfinished.insert(provider);
         }
-        i.give_up().for_each(|owed| cx.settle(owed));
+        i.give_up().for_each(|owed| cx.mark_consumed(owed));
         let streamed = self.settings.dialect == Dialect::Streamed;
-        if streamed && tag::is_rgroups(provider) && cx.is_member(provider) {
+        if streamed && capabilities::is_rgroups(provider) && cx.is_member(provider) {
             let stop = RoomPayload { attempt, wish: Wish::Stop };
             cx.send_down(stop.message(provider));
         }

@@ -11,13 +11,15 @@ use super::dialect::{Dialect, Said};
 use super::fetch::Fetch;
 use super::outgoing::{Outgoing, PART, exempt};
 use super::{FLUSH, StateTransfer};
-use crate::app::{AnswerState, StateAnswer};
-use crate::protocols::suspensions::Suspension;
+use crate::stack::app::{AnswerState, StateAnswer};
+use crate::stack::size;
+use crate::types::capabilities;
+use crate::types::suspensions::Suspension;
 use crate::wire::header::StreamingKind;
 use crate::wire::{Body, Exception, Flags};
 use crate::{
     Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Query, SendRefusal, SendToken,
-    Time, Trace, Uuid, View, size, tag,
+    Time, Trace, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -183,12 +185,12 @@ impl StateTransfer {
             places -= 1;
             self.serving.last_request += 1;
             let request = self.serving.last_request;
-            if !tag::is_rgroups(*requester) {
+            if !capabilities::is_rgroups(*requester) {
                 // It will replace its windows by the digest, and must still find what follows.
                 cx.raise(Dir::Down, Event::SuspendStable(Suspension::State(*requester), UNSTABLE));
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
-            cx.tell(AppEvent::StateRequested { request, by: *requester });
+            cx.notify_app(AppEvent::StateRequested { request, by: *requester });
             let digest = self.contained.added_to(history.digest_for(*requester, wanted));
             let contents = Some(self.contained.contents.capped(&digest, cx.group().members()));
             let cut = Cut { digest, applied: self.contained.applied.numbers(), contents };
@@ -273,7 +275,7 @@ impl StateTransfer {
 
     fn too_late(&mut self, a: &AnswerState, token: Option<SendToken>, cx: &mut Cx<'_>) {
         let (request, why) = (a.request, "the other member has left or was answered".into());
-        cx.tell(AppEvent::StateAbandoned { request, why });
+        cx.notify_app(AppEvent::StateAbandoned { request, why });
         if let Some(token) = token {
             cx.resolve(token, Err(SendRefusal::NotMember(a.to)));
         }
@@ -288,7 +290,7 @@ impl StateTransfer {
     ) {
         let Some(Step::Asked { request, cut }) = self.serving.open.remove(&a.to) else { return };
         #[cfg(feature = "mutants")]
-        let cut = match cx.mutant(crate::mutants::Mutant::StateCutTooLate) {
+        let cut = match cx.mutant(crate::stack::mutants::Mutant::StateCutTooLate) {
             true => Cut { digest: super::own_digest(cx), contents: None, ..cut },
             false => cut,
         };
@@ -319,7 +321,7 @@ impl StateTransfer {
             Ok(()) => {
                 self.counters.states_sent += 1;
                 cx.trace(|| Trace::State { what: "sent", with: to });
-                if !tag::is_rgroups(to) {
+                if !capabilities::is_rgroups(to) {
                     cx.raise(
                         Dir::Down,
                         Event::SuspendStable(Suspension::State(to), UNSTABLE_AFTER),

@@ -2,10 +2,10 @@
 //! make it larger than `max_size`, or at the end of the turn. Idle, a message leaves alone and at
 //! once; under load turns grow, and frames with them. There is no timer.
 
-use crate::row::Order;
+use crate::types::message_run::Order;
 use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RowStart};
-use crate::{Message, Row, Uuid};
+use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RunStart};
+use crate::{Message, MessageRun, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -39,14 +39,14 @@ pub(super) struct Closed {
 #[derive(Debug)]
 pub(super) enum Content {
     Messages(Vec<Message>),
-    Row(RowStart, Vec<Bytes>),
+    Run(RunStart, Vec<Bytes>),
 }
 
 impl Content {
     pub(super) fn len(&self) -> usize {
         match self {
             Content::Messages(messages) => messages.len(),
-            Content::Row(_, payloads) => payloads.len(),
+            Content::Run(_, payloads) => payloads.len(),
         }
     }
 
@@ -54,9 +54,9 @@ impl Content {
     fn messages(self) -> Vec<Message> {
         let (start, payloads) = match self {
             Content::Messages(messages) => return messages,
-            Content::Row(start, payloads) => (start, payloads),
+            Content::Run(start, payloads) => (start, payloads),
         };
-        let mut batch = Row::of_packet(&start, payloads).into_batch();
+        let mut batch = MessageRun::of_packet(&start, payloads).into_batch();
         for m in batch.messages_mut() {
             let header = TpHeader { cluster: Some(start.cluster.clone()), rtt: Rtt::None };
             m.headers.put(ProtId::TP, Header::Tp(header));
@@ -119,10 +119,10 @@ impl Bundler {
 
     /// Puts a row with numbers in frames to the group, as [`Bundler::add`] would put its messages.
     /// Returns the frames that had to be closed.
-    pub(super) fn add_row(&mut self, row: Row, cluster: &Bytes) -> Vec<Closed> {
+    pub(super) fn add_row(&mut self, row: MessageRun, cluster: &Bytes) -> Vec<Closed> {
         let (Some((prot, first)), src) = (row.numbers, row.src) else { return Vec::new() };
         let wrapped = row.order == Order::Wrapped;
-        let at = |number| RowStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
+        let at = |number| RunStart { src, cluster: cluster.clone(), prot, first: number, wrapped };
         let mut closed = Vec::new();
         let mut open = self.open.remove(&Target::Group);
         let start = at(first);
@@ -135,7 +135,7 @@ impl Bundler {
             }
             let open = open.get_or_insert_with(|| {
                 let size = start.list_start_len();
-                Open { dest: None, content: Content::Row(at(number), Vec::new()), size, bulk: true }
+                Open { dest: None, content: Content::Run(at(number), Vec::new()), size, bulk: true }
             });
             open.size += len;
             open.bulk = true;
@@ -166,17 +166,17 @@ impl Open {
     }
 
     /// A message of a row that begins with `start`.
-    fn push_numbered(&mut self, start: &RowStart, number: i64, payload: Bytes) {
+    fn push_numbered(&mut self, start: &RunStart, number: i64, payload: Bytes) {
         match &mut self.content {
-            Content::Row(begun, payloads)
+            Content::Run(begun, payloads)
                 if (begun.prot, begun.wrapped) == (start.prot, start.wrapped)
                     && number.wrapping_sub(begun.first) == payloads.len() as i64 =>
             {
                 payloads.push(payload);
             }
             _ => {
-                let start = RowStart { first: number, ..start.clone() };
-                let one = Content::Row(start, Vec::from([payload])).messages();
+                let start = RunStart { first: number, ..start.clone() };
+                let one = Content::Run(start, Vec::from([payload])).messages();
                 self.take_apart().extend(one);
             }
         }
@@ -184,19 +184,19 @@ impl Open {
 
     /// The messages of what is no row, or no longer.
     fn take_apart(&mut self) -> &mut Vec<Message> {
-        if let Content::Row(..) = self.content {
+        if let Content::Run(..) = self.content {
             let row = core::mem::replace(&mut self.content, Content::Messages(Vec::new()));
             self.content = Content::Messages(row.messages());
         }
         match &mut self.content {
             Content::Messages(messages) => messages,
-            Content::Row(..) => unreachable!("it was taken apart"),
+            Content::Run(..) => unreachable!("it was taken apart"),
         }
     }
 
     fn close(self, target: Target) -> Closed {
         let content = match self.content {
-            one @ Content::Row(..) if one.len() < 2 => Content::Messages(one.messages()),
+            one @ Content::Run(..) if one.len() < 2 => Content::Messages(one.messages()),
             content => content,
         };
         Closed { target, dest: self.dest, content, size: self.size }
@@ -206,8 +206,10 @@ impl Open {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
-    use crate::wire::{self, Body, Encode, Frame, FrameBody, Version};
+    use crate::testing::solo::id;
+    use crate::wire::{
+        Body, Encode, Frame, FrameBody, Version, {self},
+    };
     use alloc::vec;
 
     fn payload(n: usize) -> Message {

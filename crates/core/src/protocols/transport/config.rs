@@ -2,9 +2,9 @@
 //! the edge and by drivers; the protocol itself uses the bundler's size and how multicasts travel.
 
 use crate::attributes;
-use crate::attributes::ByteSize;
-use crate::bind_addr::BindAddr;
 use crate::node::TransportKind;
+use crate::types::attributes::ByteSize;
+use crate::types::bind_addr::BindAddr;
 use alloc::string::String;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;

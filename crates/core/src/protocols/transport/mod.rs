@@ -13,13 +13,13 @@ mod unresolved;
 
 pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
-use crate::net::{NetEvent, NetOp};
-use crate::size::{HEADROOM, LARGEST};
+use crate::stack::net::{NetEvent, NetOp};
+use crate::stack::size::{HEADROOM, LARGEST};
 use crate::wire::header::{Rtt, TpHeader};
 use crate::wire::{Header, ProtId};
 use crate::{
-    Answer, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row, RowFlow,
-    SendRefusal, Service, Spec, Time, TimerKey, Traffic, Uuid, View,
+    Answer, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun, Protocol, Query,
+    RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -132,7 +132,7 @@ impl Transport {
         }
     }
 
-    /// Refuses what no packet can carry. What is numbered must not get so far ([`crate::size`]).
+    /// Refuses what no packet can carry. What is numbered must not get so far ([`crate::stack::size`]).
     fn too_large(&self, m: &Message, cx: &Cx<'_>) -> Option<SendRefusal> {
         // A packet with one message begins with version and packet flags.
         const PACKET_START: usize = 3;
@@ -167,7 +167,7 @@ impl Protocol for Transport {
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[Service::Transport],
+            provides: &[Facility::Transport],
             needs_below: &[],
             needs_above: &[],
         }
@@ -212,17 +212,17 @@ impl Protocol for Transport {
         Flow::Stop
     }
 
-    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
+    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
         let fits = |limit| row.longest() < limit / 2;
         let numbered = row.numbers.is_some();
         if !self.running || !numbered || !self.config.packet_limit().is_none_or(fits) {
-            return RowFlow::Apart;
+            return RunFlow::Split;
         }
-        let none = Row::sent(row.src, Vec::new());
+        let none = MessageRun::sent(row.src, Vec::new());
         let row = core::mem::replace(row, none);
-        cx.loopback_row(row.clone());
-        self.route_row(row, cx);
-        RowFlow::Pass
+        cx.loopback_run(row.clone());
+        self.route_run(row, cx);
+        RunFlow::Pass
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -241,7 +241,7 @@ impl Protocol for Transport {
     fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
         match q {
             Query::PacketSize => Some(Answer::Bytes(self.config.max_size() as u64)),
-            Query::Carries => {
+            Query::MaxPayload => {
                 let around = HEADROOM + group.cluster.len() as u64;
                 Some(Answer::Bytes(self.config.frame_limit()?.saturating_sub(around).min(LARGEST)))
             }
@@ -263,9 +263,9 @@ impl Protocol for Transport {
         }
         match ev {
             NetEvent::Frame { frame, from } => self.receive(frame, from, cx),
-            NetEvent::Row { start, payloads, from } => self.receive_row(start, payloads, from, cx),
+            NetEvent::Run { start, payloads, from } => self.receive_run(start, payloads, from, cx),
             NetEvent::Undecodable { error, from } => Self::undecodable(error, from, cx),
-            NetEvent::NobodyAt(at) => cx.raise(Dir::Up, Event::NobodyAt(at)),
+            NetEvent::ConnectionRefused(at) => cx.raise(Dir::Up, Event::ConnectionRefused(at)),
             // Of protocols that are not in this stack.
             NetEvent::Discovery(_)
             | NetEvent::MonitorAccepted { .. }

@@ -5,10 +5,12 @@
 //! cluster leaves a trace in our state.
 
 use super::Transport;
-use crate::net::without_scope;
+use crate::stack::net::without_scope;
 use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{self, Address, Flags, Frame, FrameBody, Header, ProtId, RowStart, Version};
-use crate::{Batch, Cx, DropReason, Message, Row, Uuid};
+use crate::wire::{
+    Address, Flags, Frame, FrameBody, Header, ProtId, RunStart, Version, {self},
+};
+use crate::{Batch, Cx, DropReason, Message, MessageRun, Uuid};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -86,19 +88,19 @@ impl Transport {
     }
 
     /// A packet that is a row. What is not of a member of our cluster is looked at message by message.
-    pub(super) fn receive_row(
+    pub(super) fn receive_run(
         &mut self,
-        start: RowStart,
+        start: RunStart,
         payloads: Vec<Bytes>,
         from: Option<SocketAddr>,
         cx: &mut Cx<'_>,
     ) {
         let returned = from.map(without_scope) == Some(without_scope(cx.group().physical));
         let ours = start.cluster == cx.group().cluster && start.src != cx.local();
-        let row = Row::of_packet(&start, payloads);
+        let row = MessageRun::of_packet(&start, payloads);
         if ours && !returned {
             self.counters.received += row.len() as u64;
-            return cx.row_up(row);
+            return cx.run_up(row);
         }
         let messages = row.into_batch().take_all().into_iter().map(|m| m.wire).collect();
         let src = Some(Address::Uuid(start.src));

@@ -4,9 +4,11 @@
 use super::bundler::{Closed, Content, Target};
 use super::unresolved::Unresolved;
 use super::{TICK, Transport};
-use crate::net::{NetOp, OutFrame, OutRow, Route};
-use crate::wire::{self, Address};
-use crate::{Cx, Dir, DropReason, Event, Message, Row, Uuid};
+use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
+use crate::wire::{
+    Address, {self},
+};
+use crate::{Cx, Dir, DropReason, Event, Message, MessageRun, Uuid};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -88,7 +90,7 @@ impl Transport {
     }
 
     /// Puts a row with numbers in frames to the group.
-    pub(super) fn route_row(&mut self, row: Row, cx: &mut Cx<'_>) {
+    pub(super) fn route_run(&mut self, row: MessageRun, cx: &mut Cx<'_>) {
         for full in self.bundler.add_row(row, &cx.group().cluster) {
             self.transmit(full, cx);
         }
@@ -159,7 +161,7 @@ impl Transport {
             Content::Messages(messages) => {
                 NetOp::Frame(OutFrame { route, dest, src, cluster, messages })
             }
-            Content::Row(start, payloads) => NetOp::Row(OutRow { route, start, payloads }),
+            Content::Run(start, payloads) => NetOp::Run(OutRun { route, start, payloads }),
         });
     }
 

@@ -1,10 +1,13 @@
 //! Tests of the transport alone: bottom layer of a stack with a probe on top.
 
 use super::*;
-use crate::net::{OutFrame, Route};
-use crate::testkit::{Probe, id, view};
-use crate::wire::{self, Address, Body, Flags, Frame, FrameBody, Version};
-use crate::{AppEvent, Command, DropReason, Env, GroupChange, OpId, SendResult, Stack, app};
+use crate::stack::app;
+use crate::stack::net::{OutFrame, Route};
+use crate::testing::solo::{Probe, id, view};
+use crate::wire::{
+    Address, Body, Flags, Frame, FrameBody, Version, {self},
+};
+use crate::{AppEvent, Command, DropReason, Env, GroupChange, OpId, OpResult, Stack};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -69,7 +72,7 @@ impl Bottom {
 
     fn send_as(&mut self, message: wire::Message, op: Option<u64>) {
         let op = op.map(OpId);
-        let send = app::Send { op, message, try_only: false, deadline: None, sync: None };
+        let send = app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
         self.stack.submit(self.now, Command::Send(send));
     }
 
@@ -161,7 +164,7 @@ fn a_message_leaves_with_source_and_cluster_and_its_token_is_resolved() {
     assert_eq!(m.src, Some(id(1).into()));
     assert_eq!(m.headers.get(ProtId::TP), Some(&tp(CLUSTER, Rtt::None)));
     let sent =
-        |e: &AppEvent| matches!(e, AppEvent::Resolved { op: OpId(7), result: SendResult::Sent });
+        |e: &AppEvent| matches!(e, AppEvent::Resolved { op: OpId(7), result: OpResult::Sent });
     assert!(t.told().iter().any(sent));
     assert_eq!(t.stack.tokens_outstanding(), 0);
 }
@@ -227,7 +230,7 @@ fn a_message_that_fits_in_no_datagram_is_refused() {
     let refused = |e: &AppEvent| {
         matches!(
             e,
-            AppEvent::Resolved { result: SendResult::Refused(SendRefusal::TooLarge { .. }), .. }
+            AppEvent::Resolved { result: OpResult::Refused(SendRefusal::TooLarge { .. }), .. }
         )
     };
     assert!(t.told().iter().any(refused));

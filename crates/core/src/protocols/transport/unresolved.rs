@@ -132,8 +132,10 @@ impl Unresolved {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testkit::id;
-    use crate::wire::{self, Body};
+    use crate::testing::solo::id;
+    use crate::wire::{
+        Body, {self},
+    };
 
     fn numbered(n: u32) -> Message {
         wire::Message::unicast(id(2), Body::bytes(n.to_be_bytes().to_vec())).into()

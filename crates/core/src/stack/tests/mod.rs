@@ -8,10 +8,12 @@ mod passing;
 mod turns;
 
 use super::*;
-use crate::protocol::{Cx, Flow, Spec, Traffic};
-use crate::testkit::{id, view};
-use crate::wire::{self, Body, Header, ProtId};
-use crate::{Batch, Consumed, Message, OpId, SendRefusal, SendResult, TimerKey};
+use crate::stack::protocol::{Cx, Flow, Spec, Traffic};
+use crate::testing::solo::{id, view};
+use crate::wire::{
+    Body, Header, ProtId, {self},
+};
+use crate::{Batch, Consumed, Message, OpId, OpResult, SendRefusal, TimerKey};
 use alloc::string::String;
 use core::time::Duration;
 use std::format;
@@ -58,7 +60,7 @@ fn event_name(ev: &Event) -> &'static str {
     match ev {
         Event::Connect => "connect",
         Event::View(_) => "view",
-        Event::RoomAgain => "room again",
+        Event::Writable => "room again",
         Event::AnnounceView => "announce",
         _ => "other",
     }
@@ -271,9 +273,9 @@ fn at(secs: u64) -> Time {
     Time::ZERO + Duration::from_secs(secs)
 }
 
-fn sending(m: Message, op: Option<u64>) -> crate::app::Send {
+fn sending(m: Message, op: Option<u64>) -> crate::stack::app::SendRequest {
     let (op, message) = (op.map(OpId), m.wire);
-    crate::app::Send { op, message, try_only: false, deadline: None, sync: None }
+    crate::stack::app::SendRequest { op, message, try_only: false, deadline: None, sync: None }
 }
 
 fn numbered(n: i64) -> Message {

@@ -6,7 +6,7 @@ use super::*;
 fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| match call {
-            Call::Event(Dir::Up, Event::RoomAgain) => {
+            Call::Event(Dir::Up, Event::Writable) => {
                 cx.raise(Dir::Up, Event::AnnounceView);
                 Flow::Stop
             }
@@ -14,7 +14,7 @@ fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {
         })
         .passive("2")
         .start();
-    run.event(0, Dir::Up, Event::RoomAgain);
+    run.event(0, Dir::Up, Event::Writable);
     assert_eq!(run.calls(), ["0 Up room again", "1 Up room again", "2 Up announce"]);
 }
 
@@ -63,8 +63,8 @@ fn an_emptied_batch_goes_no_further() {
         })
         .passive("2")
         .start();
-    run.stack.inner.loopback.push_back((0, Copies::Batch(batch(1))));
-    run.event(0, Dir::Down, Event::RoomAgain);
+    run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
+    run.event(0, Dir::Down, Event::Writable);
     assert_eq!(run.calls(), ["0 up 1", "1 up 1"]);
     assert!(run.stack.poll_app().is_none());
 }
@@ -72,7 +72,7 @@ fn an_emptied_batch_goes_no_further() {
 #[test]
 fn what_passes_the_top_is_told_to_the_application_in_order() {
     let mut run = Builder::new().passive("1").start();
-    run.stack.inner.loopback.push_back((0, Copies::Batch(batch(1))));
+    run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
     run.event(0, Dir::Up, Event::View(view(1, &[1])));
     let told: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
     assert!(matches!(&told[..], [AppEvent::View(_), AppEvent::Deliver(_)]), "{told:?}");
@@ -88,7 +88,7 @@ fn layers_are_passed_by_for_what_they_do_not_want() {
         .passive("4")
         .start();
     run.send(1);
-    run.event(0, Dir::Up, Event::RoomAgain);
+    run.event(0, Dir::Up, Event::Writable);
     let expected =
         ["3 down 1", "0 down 1", "0 Up room again", "3 Up room again", "4 Up room again"];
     assert_eq!(run.calls(), expected);
@@ -101,8 +101,8 @@ fn a_layer_is_entered_for_messages_with_its_header() {
         .layer_with_header("2", Some(ProtId::STABLE), NOTHING, |_, _| Flow::Pass)
         .start();
     let m = numbered(1).wire.with_header(ProtId::GMS, Header::Heartbeat);
-    run.stack.inner.loopback.push_back((1, Copies::Batch(Batch::of(id(2), m.into()))));
-    run.event(0, Dir::Down, Event::RoomAgain);
+    run.stack.inner.loopback.push_back((1, Loopback::Batch(Batch::of(id(2), m.into()))));
+    run.event(0, Dir::Down, Event::Writable);
     assert_eq!(run.calls(), ["1 up 1"]);
 }
 
@@ -113,7 +113,7 @@ fn consumption_is_told_to_the_layers_below_who_settles_it() {
         .layer("2", EVERYTHING, |call, cx| {
             match call {
                 Call::Start => cx.arm(TimerKey(1), at(1)),
-                Call::Timer(_) => cx.settle(consumed()),
+                Call::Timer(_) => cx.mark_consumed(consumed()),
                 _ => {}
             }
             Flow::Pass

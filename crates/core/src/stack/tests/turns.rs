@@ -29,7 +29,7 @@ fn a_call_of_the_application_is_answered_once() {
     let mut run = Builder::new().passive("1").start();
     run.send_as(1, Some(3));
     let told: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
-    let [AppEvent::Resolved { op: OpId(3), result: SendResult::Sent }] = &told[..] else {
+    let [AppEvent::Resolved { op: OpId(3), result: OpResult::Sent }] = &told[..] else {
         panic!("one answer, not {told:?}");
     };
 }

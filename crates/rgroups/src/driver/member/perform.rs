@@ -2,11 +2,11 @@
 
 use super::{Member, Phase, report};
 use crate::channel::LEAVE_TIMEOUT;
-use crate::inbox::{Line, Request};
+use crate::command_queue::{QueueId, Request};
 use crate::net::faults::Faults;
 use crate::shared::Ended;
-use rgroups_core::protocols::entry::LONGEST_LINGER;
-use rgroups_core::protocols::lock::{LockCall, LockWait};
+use rgroups_core::protocols::admission::LONGEST_LINGER;
+use rgroups_core::services::lock::{LockCall, LockWait};
 use rgroups_core::{Command, Time};
 
 impl Member {
@@ -23,8 +23,9 @@ impl Member {
         match request {
             Request::Send { send, line, cost: _, reply } => {
                 // The line of multicasts is looked at in every turn.
-                self.touched
-                    .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(Line::Unicast));
+                self.touched.extend(
+                    send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast),
+                );
                 let payload = send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
                 self.stats.payload_sent += payload;
                 match send.op {
@@ -33,10 +34,10 @@ impl Member {
                 }
                 self.sends.push(send);
             }
-            Request::Row { payloads, cost: _ } => {
+            Request::Run { payloads, cost: _ } => {
                 self.stats.payload_sent += payloads.iter().map(|p| p.len() as u64).sum::<u64>();
                 self.stats.msgs_sent += payloads.len() as u64;
-                self.node.submit_row(now, payloads);
+                self.node.submit_run(now, payloads);
             }
             Request::Command(Command::Disconnect) => {
                 if matches!(self.phase, Phase::Running) {
@@ -65,7 +66,7 @@ impl Member {
             }
             Request::Count { mut call, by, reply } => {
                 call.timeout = by.map(|by| by.since(now));
-                self.calls.open(call.op, Line::Free, Some(reply));
+                self.calls.open(call.op, QueueId::Free, Some(reply));
                 self.node.submit(now, Command::Counter(call));
             }
             Request::Acquire { op, name, wait, by, lose, reply } => {
@@ -74,26 +75,26 @@ impl Member {
                     (other, _) => other,
                 };
                 self.holds.open(op, lose);
-                self.calls.open(op, Line::Free, Some(reply));
+                self.calls.open(op, QueueId::Free, Some(reply));
                 self.node.submit(now, Command::Lock(LockCall::Acquire { op, name, wait }));
             }
             Request::Release { op, hold, reply } => {
-                self.calls.open(op, Line::Free, Some(reply));
+                self.calls.open(op, QueueId::Free, Some(reply));
                 self.node.submit(now, Command::Lock(LockCall::Release { op: Some(op), hold }));
             }
             Request::LockStatus { op, name, by, reply } => {
                 let ask = LockCall::Ask { op, name, timeout: by.since(now) };
-                self.calls.open(op, Line::Free, Some(reply));
+                self.calls.open(op, QueueId::Free, Some(reply));
                 self.node.submit(now, Command::Lock(ask));
             }
             Request::Flush { op, by, reply } => {
                 let timeout = by.map(|by| by.since(now));
-                self.calls.open(op, Line::Free, Some(reply));
+                self.calls.open(op, QueueId::Free, Some(reply));
                 self.node.submit(now, Command::Flush { op, timeout });
             }
             Request::AnswerState { answer, reply } => {
                 if let Some(op) = answer.op {
-                    self.calls.open(op, Line::Free, Some(reply));
+                    self.calls.open(op, QueueId::Free, Some(reply));
                 }
                 self.node.submit(now, Command::AnswerState(answer));
             }

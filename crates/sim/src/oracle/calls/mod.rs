@@ -8,11 +8,11 @@ use super::transfers::Transfers;
 use super::validity::waits;
 use super::{Conditions, Limit, Violation, primary, tally};
 use crate::cluster::{Errand, has_taken_effect, number};
-use crate::connections::Life;
-use crate::history::{Given, History, MadeCall, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Given, History, MadeCall, Phase};
 use rgroups_core::protocols::primary::Minority;
-use rgroups_core::rpc::{Failure, Row, Status, Wait};
-use rgroups_core::{Duration, OpId, Primacy, SendRefusal, SendResult, Time, Trace, Uuid, View};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
+use rgroups_core::{Duration, OpId, OpResult, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
 use rows::Ended;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ struct Course<'a> {
     made: &'a MadeCall,
     /// Where it was given to the stack.
     began: usize,
-    ended: Option<(usize, &'a SendResult)>,
+    ended: Option<(usize, &'a OpResult)>,
 }
 
 /// What was done with the calls, by call and who did it.
@@ -46,7 +46,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(in_time(h, course, &faults));
         found.extend(not_after_leaving(h, course));
         match course.ended {
-            Some((to, SendResult::Called(outcome))) => {
+            Some((to, OpResult::Called(outcome))) => {
                 let ended = Ended { course, rows: &outcome.rows, to, transfers: &transfers };
                 found.extend(ended.violations(h, &work));
             }
@@ -65,20 +65,20 @@ fn read(h: &History) -> (Vec<Course<'_>>, Work) {
     let mut work = Work::default();
     for (i, f) in h.facts.iter().enumerate() {
         match (&f.what, f.life) {
-            (What::Calls(op), _) => {
+            (EventKind::Calls(op), _) => {
                 let made = &h.calls[number(*op) as usize];
                 courses.insert(*op, Course { op: *op, made, began: i, ended: None });
             }
-            (What::CallEnded(op, result), _) => {
+            (EventKind::CallEnded(op, result), _) => {
                 if let Some(course) = courses.get_mut(op) {
                     // Only the first counts; a second one shows as a changed row.
                     course.ended.get_or_insert((i, result));
                 }
             }
-            (What::CarriedOut(op, by), Some(life)) => {
+            (EventKind::CarriedOut(op, by), Some(life)) => {
                 work.carried_out.entry((*op, h.id(life))).or_default().push((i, *by));
             }
-            (What::AnswersCall(op, _, given), Some(life)) => {
+            (EventKind::AnswersCall(op, _, given), Some(life)) => {
                 work.given.entry((*op, h.id(life))).or_insert((i, *given));
             }
             _ => {}
@@ -105,28 +105,29 @@ fn in_time(h: &History, c: &Course<'_>, faults: &Faults) -> Option<Violation> {
 
 /// J1: whoever left has no calls.
 fn not_after_leaving(h: &History, c: &Course<'_>) -> Option<Violation> {
-    let left = h.facts_of(c.made.caller).find(|(_, f)| matches!(f.what, What::Left { .. }))?.0;
+    let left = h.facts_of(c.made.caller).find(|(_, f)| matches!(f.what, EventKind::Left { .. }))?.0;
     let outlives = left > c.began && c.ended.is_none_or(|(i, _)| i > left);
     outlives.then(|| violation(h, c, "J1", "did not end before its caller had left"))
 }
 
 /// J2: calls are refused to those who are no members any more, or not yet.
-fn refused(h: &History, c: &Course<'_>, result: &SendResult) -> Option<Violation> {
+fn refused(h: &History, c: &Course<'_>, result: &OpResult) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
     let outside = || {
-        known().any(|(_, f)| matches!(f.what, What::LeaveAsked | What::Rejoining(_)))
-            || !known().any(|(i, f)| matches!(f.what, What::View(_)) && i < c.began)
+        known().any(|(_, f)| matches!(f.what, EventKind::LeaveAsked | EventKind::Rejoining(_)))
+            || !known().any(|(i, f)| matches!(f.what, EventKind::View(_)) && i < c.began)
     };
-    let in_minority =
-        |what: &What| matches!(what, What::Trace(Trace::Primary { primacy: Primacy::No, .. }));
-    let leaves_minority = matches!(result, SendResult::Refused(SendRefusal::Closed))
+    let in_minority = |what: &EventKind| {
+        matches!(what, EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }))
+    };
+    let leaves_minority = matches!(result, OpResult::Refused(SendRefusal::Closed))
         && h.primary.minority == Minority::Leave
         && known().any(|(_, f)| in_minority(&f.what));
     let sound = match result {
-        SendResult::Refused(SendRefusal::Closed) => outside(),
-        SendResult::Refused(SendRefusal::NotPrimary) => {
-            h.facts.iter().any(|f| matches!(f.what, What::Trace(Trace::Primary { .. })))
+        OpResult::Refused(SendRefusal::Closed) => outside(),
+        OpResult::Refused(SendRefusal::NotPrimary) => {
+            h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::Primary { .. })))
         }
         _ => false,
     };
@@ -202,7 +203,7 @@ fn answers_arrive(
         let (Some(callee), at) = (h.life_of(*m), h.facts[*i].at) else { continue };
         let deadline = at + bounds.delivery(false);
         let since = Time(at.0.saturating_sub(AFTERMATH.as_nanos() as u64));
-        let Some((to, SendResult::Called(outcome))) = course.ended else { continue };
+        let Some((to, OpResult::Called(outcome))) = course.ended else { continue };
         let caller = course.made.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
         let over = h.facts[to].at <= deadline || course.made.wait == Wait::None;
@@ -211,7 +212,7 @@ fn answers_arrive(
         let limit = limit.or(held.then_some(Limit::Backpressure));
         let limit =
             limit.or((!faults.none_in(since, deadline)).then_some(Limit::DeadlinesDuringFaults));
-        let arrived = |r: &Row| {
+        let arrived = |r: &MemberResponse| {
             let status = &r.status;
             matches!(status, Status::Answered(_) | Status::Failed(_) | Status::NoSuchMethod)
         };
@@ -228,7 +229,7 @@ fn answers_arrive(
 }
 
 /// Whether both are members of each other's view, which does not change in this time.
-fn settled(h: &History, a: Life, b: Life, from: Time, to: Time) -> bool {
+fn settled(h: &History, a: Incarnation, b: Incarnation, from: Time, to: Time) -> bool {
     [(a, b), (b, a)].into_iter().all(|(own, other)| {
         let views = h.views_of(own);
         let changes = views.iter().any(|(i, _)| (from..=to).contains(&h.facts[*i].at));
@@ -250,13 +251,13 @@ fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Opt
         return None;
     }
     let all_rows = |is: fn(&Status) -> bool| match c.ended {
-        Some((_, SendResult::Called(o))) => o.rows.iter().all(|r| is(&r.status)),
+        Some((_, OpResult::Called(o))) => o.rows.iter().all(|r| is(&r.status)),
         _ => false,
     };
     let all = all_rows(has_taken_effect);
     let missing = !all
         && all_rows(|s| has_taken_effect(s) || *s == Status::Failed(Failure::MissingFromState));
-    let refused = matches!(c.ended, Some((_, SendResult::Refused(SendRefusal::NotPrimary))));
+    let refused = matches!(c.ended, Some((_, OpResult::Refused(SendRefusal::NotPrimary))));
     let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
     let limit = limit.or(missing.then_some(Limit::IncompleteProvider));
     tally::violates(invariant, all, limit)

@@ -4,8 +4,8 @@ use super::super::faults::{imprecision, position_after};
 use super::super::transfers::Transfers;
 use super::{Course, Limit, Violation, Work, first_views, tally, violation};
 use crate::cluster::{StateEnded, value};
-use crate::history::{Given, History, What};
-use rgroups_core::rpc::{Failure, Row, Status, Unreachable, Wait};
+use crate::history::{EventKind, Given, History};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable, Wait};
 use rgroups_core::{Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// A call that ended with rows.
 pub(super) struct Ended<'a> {
     pub(super) course: &'a Course<'a>,
-    pub(super) rows: &'a [Row],
+    pub(super) rows: &'a [MemberResponse],
     pub(super) to: usize,
     pub(super) transfers: &'a Transfers,
 }
@@ -91,7 +91,7 @@ impl Ended<'_> {
     fn untrue(
         &self,
         h: &History,
-        row: &Row,
+        row: &MemberResponse,
         work: &Work,
         views: &[(Time, Arc<View>)],
     ) -> Option<String> {
@@ -104,7 +104,9 @@ impl Ended<'_> {
             Status::Failed(Failure::Error { message, .. }) => {
                 given == Some(Given::Error) && message == "asked for"
             }
-            Status::Failed(Failure::InState) => !done && self.is_in_state(h, m, self.to, work),
+            Status::Failed(Failure::CoveredByState) => {
+                !done && self.is_in_state(h, m, self.to, work)
+            }
             Status::Failed(Failure::MissingFromState) => !done && self.is_reported(h, m),
             Status::Failed(Failure::Overloaded | Failure::Unreadable) => false,
             Status::NoSuchMethod => given == Some(Given::NoSuchMethod),
@@ -129,7 +131,7 @@ impl Ended<'_> {
         let during = self.course.began..end;
         let Some(life) = h.life_of(target) else { return false };
         h.facts_of(life).filter(|(i, _)| during.contains(i)).any(|(taken, f)| {
-            let What::StateFetched(_, StateEnded::Given(provider, _)) = f.what else {
+            let EventKind::StateFetched(_, StateEnded::Given(provider, _)) = f.what else {
                 return false;
             };
             let runs = work.carried_out.get(&(self.course.op, provider));
@@ -156,7 +158,7 @@ impl Ended<'_> {
     fn awaited_though_gone(
         &self,
         h: &History,
-        row: &Row,
+        row: &MemberResponse,
         work: &Work,
         views: &[(Time, Arc<View>)],
     ) -> Option<String> {
@@ -193,7 +195,7 @@ impl Ended<'_> {
         if self.rows.iter().all(|r| r.status != Status::NotAwaited) {
             return None;
         }
-        let value = |r: &&Row| matches!(r.status, Status::Answered(_));
+        let value = |r: &&MemberResponse| matches!(r.status, Status::Answered(_));
         let from: BTreeSet<Uuid> = self.rows.iter().filter(value).map(|r| r.member).collect();
         let satisfied = match self.course.made.wait {
             Wait::None => true,

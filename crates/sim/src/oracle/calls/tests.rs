@@ -3,7 +3,7 @@
 use super::super::made::*;
 use super::*;
 use crate::cluster::{call_of, value};
-use rgroups_core::rpc::{CallOutcome, Unreachable};
+use rgroups_core::services::rpc::{CallOutcome, Unreachable};
 use std::sync::Arc;
 
 const WITHIN: Duration = Duration::from_secs(2);
@@ -16,39 +16,48 @@ fn at(seconds: u64) -> Time {
     Time(seconds * 1_000_000_000)
 }
 
-fn call_with(h: &mut History, from: Life, to: Option<&[Life]>, wait: Wait, e: Errand) -> OpId {
+fn call_with(
+    h: &mut History,
+    from: Incarnation,
+    to: Option<&[Incarnation]>,
+    wait: Wait,
+    e: Errand,
+) -> OpId {
     let op = call_of(h.calls.len());
     let to = to.map(|to| to.iter().map(|l| id(*l)).collect());
     let made = MadeCall { caller: from, to, wait, within: WITHIN, errand: e, nested_in: None };
     h.calls.push(made);
-    push(h, from, What::Calls(op));
+    push(h, from, EventKind::Calls(op));
     op
 }
 
-fn call(h: &mut History, from: Life, to: Option<&[Life]>, wait: Wait) -> OpId {
+fn call(h: &mut History, from: Incarnation, to: Option<&[Incarnation]>, wait: Wait) -> OpId {
     call_with(h, from, to, wait, Errand::Answer)
 }
 
-fn carry_out(h: &mut History, at: Life, op: OpId, given: Given) {
+fn carry_out(h: &mut History, at: Incarnation, op: OpId, given: Given) {
     let caller = id(h.calls[number(op) as usize].caller);
-    push(h, at, What::CarriedOut(op, caller));
-    push(h, at, What::AnswersCall(op, caller, given));
+    push(h, at, EventKind::CarriedOut(op, caller));
+    push(h, at, EventKind::AnswersCall(op, caller, given));
 }
 
-fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Life, Status)]) {
-    let row = |(l, status): &(Life, Status)| Row { member: id(*l), status: status.clone() };
+fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)]) {
+    let row = |(l, status): &(Incarnation, Status)| MemberResponse {
+        member: id(*l),
+        status: status.clone(),
+    };
     let outcome = CallOutcome { rows: rows.iter().map(row).collect() };
     let caller = h.calls[number(op) as usize].caller;
-    let what = What::CallEnded(op, SendResult::Called(outcome));
+    let what = EventKind::CallEnded(op, OpResult::Called(outcome));
     push_at(h, moment, Some(caller), what);
 }
 
-fn end(h: &mut History, op: OpId, rows: &[(Life, Status)]) {
+fn end(h: &mut History, op: OpId, rows: &[(Incarnation, Status)]) {
     let moment = now(h);
     end_at(h, moment, op, rows);
 }
 
-fn answered(op: OpId, by: Life) -> (Life, Status) {
+fn answered(op: OpId, by: Incarnation) -> (Incarnation, Status) {
     (by, Status::Answered(value(op, id(by))))
 }
 
@@ -79,8 +88,8 @@ fn a_call_that_outlives_its_deadline_breaks_j1() {
 fn a_call_of_a_process_that_is_slow_since_its_predecessor_may_be_late_by_two_turns() {
     for (late, breaks) in [(380, false), (700, true)] {
         let mut h = together();
-        let again = Life(3);
-        push(&mut h, A, What::Slowed(Duration::from_millis(200)));
+        let again = Incarnation(3);
+        push(&mut h, A, EventKind::Slowed(Duration::from_millis(200)));
         h.add_life(crate::network::Host(A.0), "A.2".into(), id(again));
         install(&mut h, again, 4, again, &[again, B]);
         let op = call(&mut h, again, Some(&[B]), Wait::All);
@@ -91,16 +100,16 @@ fn a_call_of_a_process_that_is_slow_since_its_predecessor_may_be_late_by_two_tur
 
 #[test]
 fn a_call_that_never_ends_breaks_j1_unless_its_caller_dies_or_is_frozen() {
-    let frozen = What::Frozen(true);
+    let frozen = EventKind::Frozen(true);
     for (what, breaks) in [
-        (What::Network("on".into()), true),
-        (What::Died { power_off: false }, false),
+        (EventKind::Network("on".into()), true),
+        (EventKind::Died { power_off: false }, false),
         (frozen, false),
     ] {
         let mut h = together();
         call(&mut h, A, Some(&[B]), Wait::All);
         push_at(&mut h, at(1), Some(A), what);
-        push_at(&mut h, at(9), None, What::Network("on".into()));
+        push_at(&mut h, at(9), None, EventKind::Network("on".into()));
         assert_eq!(found(&h) == ["J1"], breaks);
     }
 }
@@ -109,8 +118,8 @@ fn a_call_that_never_ends_breaks_j1_unless_its_caller_dies_or_is_frozen() {
 fn a_call_that_outlives_the_leave_of_its_caller_breaks_j1() {
     let mut h = together();
     call(&mut h, A, Some(&[B]), Wait::All);
-    push(&mut h, A, What::LeaveAsked);
-    push(&mut h, A, What::Left { confirmed: true });
+    push(&mut h, A, EventKind::LeaveAsked);
+    push(&mut h, A, EventKind::Left { confirmed: true });
     assert_eq!(found(&h), ["J1"]);
 }
 
@@ -152,7 +161,7 @@ fn a_row_that_says_what_did_not_happen_breaks_j2() {
 
 #[test]
 fn rows_of_others_twice_or_missing_break_j2() {
-    let rows = |of: &[Life], op| of.iter().map(|l| answered(op, *l)).collect::<Vec<_>>();
+    let rows = |of: &[Incarnation], op| of.iter().map(|l| answered(op, *l)).collect::<Vec<_>>();
     for (to, of, right) in [
         (None, [A, B, C].as_slice(), true),
         (None, &[A, B], false),
@@ -175,11 +184,11 @@ fn a_refusal_to_a_member_breaks_j2_and_one_to_who_leaves_does_not() {
     for leaves in [true, false] {
         let mut h = together();
         if leaves {
-            push(&mut h, A, What::LeaveAsked);
+            push(&mut h, A, EventKind::LeaveAsked);
         }
         let op = call(&mut h, A, None, Wait::All);
-        let why = SendResult::Refused(SendRefusal::Closed);
-        push(&mut h, A, What::CallEnded(op, why));
+        let why = OpResult::Refused(SendRefusal::Closed);
+        push(&mut h, A, EventKind::CallEnded(op, why));
         assert_eq!(found(&h).is_empty(), leaves);
     }
 }
@@ -192,7 +201,7 @@ fn without_b(merge: bool) -> (History, OpId) {
     if merge {
         let mut merged = view(5, A, &[A, C, B]);
         merged.subgroups = vec![view(3, A, &[A, C]), view(3, B, &[B])].into();
-        push(&mut h, A, What::View(Arc::new(merged)));
+        push(&mut h, A, EventKind::View(Arc::new(merged)));
     } else {
         install(&mut h, A, 4, A, &[A, C]);
     }
@@ -214,7 +223,7 @@ fn a_target_that_is_awaited_though_it_left_breaks_j3() {
 #[test]
 fn an_answer_after_the_view_without_its_member_breaks_j3() {
     let (mut h, op) = without_b(false);
-    push_at(&mut h, at(1), None, What::Network("on".into()));
+    push_at(&mut h, at(1), None, EventKind::Network("on".into()));
     carry_out(&mut h, B, op, Given::Value);
     end(&mut h, op, &[answered(op, B), answered(op, C)]);
     assert_eq!(found(&h), ["J3"]);
@@ -293,7 +302,7 @@ fn a_joiner_may_carry_out_what_everybody_is_called_for_and_nothing_else() {
         let op = call(&mut h, A, to, Wait::None);
         carry_out(&mut h, C, op, Given::Value);
         let stranger = (C, Status::Unreachable(Unreachable::NotMember));
-        let rows: Vec<(Life, Status)> = to
+        let rows: Vec<(Incarnation, Status)> = to
             .unwrap_or(&[A, B])
             .iter()
             .map(|l| match *l {
@@ -311,10 +320,10 @@ fn an_answer_that_is_not_heard_breaks_j5() {
     for (given_after, breaks) in [(Duration::ZERO, true), (Duration::from_secs(11), false)] {
         let mut h = together();
         let began = at(20);
-        push_at(&mut h, began, None, What::Network("on".into()));
+        push_at(&mut h, began, None, EventKind::Network("on".into()));
         let op = call(&mut h, A, Some(&[B]), Wait::All);
         h.calls[0].within = Duration::from_secs(20);
-        push_at(&mut h, began + given_after, None, What::Network("on".into()));
+        push_at(&mut h, began + given_after, None, EventKind::Network("on".into()));
         carry_out(&mut h, B, op, Given::Value);
         end_at(&mut h, at(40), op, &[(B, LATE)]);
         assert_eq!(found(&h) == ["J5"], breaks, "{given_after:?}");

@@ -4,9 +4,9 @@
 use super::super::{Violation, tally};
 use super::ledger::begins;
 use super::meter::{Meter, cost_between};
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
-use rgroups_core::event::CreditAccount;
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::stack::event::CreditAccount;
 use rgroups_core::{Duration, Pool, Uuid, View};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -43,7 +43,7 @@ pub(super) fn check(h: &History, meter: &Meter<'_>) -> Vec<Violation> {
 fn new_accounts(
     h: &History,
     meter: &Meter<'_>,
-    life: Life,
+    life: Incarnation,
     view: Range<usize>,
     new: &[Uuid],
 ) -> Vec<Violation> {
@@ -52,7 +52,7 @@ fn new_accounts(
         let samples =
             h.facts[view.clone()].iter().enumerate().filter(|(_, f)| f.life == Some(life));
         let first = samples.into_iter().find_map(|(i, f)| match &f.what {
-            What::Credits(p, list) if *p == pool => Some((view.start + i, list)),
+            EventKind::Credits(p, list) if *p == pool => Some((view.start + i, list)),
             _ => None,
         });
         let Some((sampled, list)) = first else { continue };
@@ -66,7 +66,7 @@ fn new_accounts(
 fn new_account(
     h: &History,
     meter: &Meter<'_>,
-    life: Life,
+    life: Incarnation,
     pool: Pool,
     a: &CreditAccount,
     since: Range<usize>,
@@ -89,20 +89,20 @@ fn new_account(
 }
 
 /// Unicasts to a member that is gone are refused with the view.
-fn waits(h: &History, life: Life, at: usize, gone: Uuid) -> Vec<Violation> {
+fn waits(h: &History, life: Incarnation, at: usize, gone: Uuid) -> Vec<Violation> {
     let is_for = |m: MessageId| h.message(m).to.as_deref() == Some(&[gone]);
     let mut open = BTreeSet::new();
     let began = h.facts[at].at;
     for (i, f) in h.facts_of(life) {
         match &f.what {
-            What::Sent(m) if i < at && is_for(*m) => {
+            EventKind::Sent(m) if i < at && is_for(*m) => {
                 tally::checked("E5", 1);
                 open.insert(*m);
             }
-            What::Resolved(m, _) if f.at <= began + AT_ONCE => {
+            EventKind::Resolved(m, _) if f.at <= began + AT_ONCE => {
                 open.remove(m);
             }
-            What::Died { .. } | What::Left { .. } | What::Frozen(true)
+            EventKind::Died { .. } | EventKind::Left { .. } | EventKind::Frozen(true)
                 if f.at <= began + AT_ONCE =>
             {
                 open.clear();

@@ -1,7 +1,7 @@
 //! E9: grants. Whoever takes credit takes what the other end granted, once.
 
 use super::super::{Violation, tally};
-use crate::history::{History, What};
+use crate::history::{EventKind, History};
 use rgroups_core::{Pool, Time, Trace, Uuid, ViewId};
 use std::collections::BTreeMap;
 
@@ -27,11 +27,11 @@ pub(super) fn pair_up(h: &History) -> (Grants, Vec<Violation>) {
         let Some(life) = f.life else { continue };
         let local = h.id(life);
         match &f.what {
-            What::Trace(Trace::Granted { to, pool, bytes }) => {
+            EventKind::Trace(Trace::Granted { to, pool, bytes }) => {
                 let grant = Grant { bytes: *bytes, at: f.at, taken: None };
                 grants.entry((*pool, local, *to)).or_default().push(grant);
             }
-            What::Trace(Trace::Credited { from, pool, bytes }) => {
+            EventKind::Trace(Trace::Credited { from, pool, bytes }) => {
                 let list = grants.entry((*pool, *from, local)).or_default();
                 let open = list.iter_mut().find(|g| g.taken.is_none() && g.bytes == *bytes);
                 tally::checked("E9", 1);
@@ -64,10 +64,10 @@ pub(super) fn of_strangers(h: &History) -> Vec<Violation> {
         for (_, f) in h.facts_of(life) {
             match &f.what {
                 // Facts of the layers come before those of the application, in their own order.
-                What::Trace(Trace::ViewPassed { view, .. }) => {
+                EventKind::Trace(Trace::ViewPassed { view, .. }) => {
                     current = views.get(view).or(current)
                 }
-                What::Trace(Trace::Credited { from, pool, bytes })
+                EventKind::Trace(Trace::Credited { from, pool, bytes })
                     if current.is_some_and(|v| !v.contains(*from)) =>
                 {
                     let (who, from) = (h.name(life), h.name_of(*from));

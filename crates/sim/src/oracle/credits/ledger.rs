@@ -2,25 +2,25 @@
 
 use super::super::Conditions;
 use super::meter::COST_FLOOR;
-use crate::connections::Life;
-use crate::history::{History, MessageId, What};
-use rgroups_core::{Pool, SendResult, Time, Uuid, View};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::{OpResult, Pool, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// All messages of a run that were not refused.
 pub(super) struct Ledger<'a> {
     h: &'a History,
     frag_size: u64,
-    sent: BTreeMap<Life, BTreeSet<MessageId>>,
+    sent: BTreeMap<Incarnation, BTreeSet<MessageId>>,
 }
 
 impl<'a> Ledger<'a> {
     pub(super) fn new(h: &'a History, c: &Conditions) -> Self {
-        let mut sent: BTreeMap<Life, BTreeSet<MessageId>> = BTreeMap::new();
+        let mut sent: BTreeMap<Incarnation, BTreeSet<MessageId>> = BTreeMap::new();
         for f in &h.facts {
             match (&f.what, f.life) {
-                (What::Sent(m), Some(life)) => sent.entry(life).or_default().insert(*m),
-                (What::Resolved(m, SendResult::Refused(_)), Some(life)) => {
+                (EventKind::Sent(m), Some(life)) => sent.entry(life).or_default().insert(*m),
+                (EventKind::Resolved(m, OpResult::Refused(_)), Some(life)) => {
                     sent.entry(life).or_default().remove(m)
                 }
                 _ => continue,
@@ -30,7 +30,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// The most that the messages of `sender` to `receiver` can have cost in this pool.
-    pub(super) fn total(&self, pool: Pool, sender: Life, receiver: Uuid) -> u64 {
+    pub(super) fn total(&self, pool: Pool, sender: Incarnation, receiver: Uuid) -> u64 {
         let to_self = self.h.id(sender) == receiver;
         let all = self.sent.get(&sender).into_iter().flatten().map(|m| self.h.message(*m));
         let addressed = all.filter(|m| match pool {
@@ -61,7 +61,7 @@ pub(super) fn begins(before: Option<&View>, now: &View, local: Uuid, peer: Uuid)
 }
 
 /// When the account of `life` with `peer` last began before the position `until`.
-pub(super) fn beginning(h: &History, life: Life, peer: Uuid, until: usize) -> Option<Time> {
+pub(super) fn beginning(h: &History, life: Incarnation, peer: Uuid, until: usize) -> Option<Time> {
     let views = h.views_of(life);
     let mut before: Option<&View> = None;
     let mut begun = None;

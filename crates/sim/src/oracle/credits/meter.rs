@@ -4,9 +4,9 @@
 //! events of one turn have the same time, so an account's first turn counts as both before and after it.
 
 use super::super::{Violation, tally};
-use crate::connections::Life;
-use crate::history::{History, What};
-use rgroups_core::trace::Admitted;
+use crate::connections::Incarnation;
+use crate::history::{EventKind, History};
+use rgroups_core::stack::trace::Admitted;
 use rgroups_core::wire::ProtId;
 use rgroups_core::{Pool, Time, Trace, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,9 +47,9 @@ struct Departure<'a> {
 pub(super) struct Meter<'a> {
     h: &'a History,
     /// By sender and destination.
-    departures: BTreeMap<(Life, Option<Uuid>), Vec<Departure<'a>>>,
+    departures: BTreeMap<(Incarnation, Option<Uuid>), Vec<Departure<'a>>>,
     /// By pool, sender and receiver.
-    arrivals: BTreeMap<(Pool, Uuid, Life), Vec<Passage>>,
+    arrivals: BTreeMap<(Pool, Uuid, Incarnation), Vec<Passage>>,
 }
 
 impl<'a> Meter<'a> {
@@ -61,7 +61,7 @@ impl<'a> Meter<'a> {
             let Some(life) = f.life else { continue };
             let passage = |bytes: u64| Passage { at: f.at, cost: bytes.max(COST_FLOOR) };
             match &f.what {
-                What::Trace(Trace::Admitted(message)) => {
+                EventKind::Trace(Trace::Admitted(message)) => {
                     let whole = message.fragment_of.map(|id| (life, id));
                     let wrapped = message.headers.iter().any(|id| CARRIERS.contains(id))
                         || whole.is_some_and(|whole| wrapped_wholes.contains(&whole));
@@ -69,7 +69,7 @@ impl<'a> Meter<'a> {
                     let departure = Departure { passage: passage(message.bytes), message, wrapped };
                     meter.departures.entry((life, message.to)).or_default().push(departure);
                 }
-                What::Trace(Trace::Counted { from, pool, bytes }) => {
+                EventKind::Trace(Trace::Counted { from, pool, bytes }) => {
                     meter.arrivals.entry((*pool, *from, life)).or_default().push(passage(*bytes));
                 }
                 _ => {}
@@ -78,7 +78,12 @@ impl<'a> Meter<'a> {
         meter
     }
 
-    fn departures(&self, pool: Pool, from: Life, to: Uuid) -> impl Iterator<Item = &Departure<'a>> {
+    fn departures(
+        &self,
+        pool: Pool,
+        from: Incarnation,
+        to: Uuid,
+    ) -> impl Iterator<Item = &Departure<'a>> {
         let dest = (pool == Pool::Unicast).then_some(to);
         let needs_loopback = dest.is_none() && self.h.id(from) == to;
         let all = self.departures.get(&(from, dest)).into_iter().flatten();
@@ -86,12 +91,22 @@ impl<'a> Meter<'a> {
     }
 
     /// What `from` sent that `to` can receive, whether or not it had an account for `to` then.
-    pub(super) fn sent(&self, pool: Pool, from: Life, to: Uuid) -> impl Iterator<Item = Passage> {
+    pub(super) fn sent(
+        &self,
+        pool: Pool,
+        from: Incarnation,
+        to: Uuid,
+    ) -> impl Iterator<Item = Passage> {
         self.departures(pool, from, to).map(|d| d.passage)
     }
 
     /// The part of [`Meter::sent`] that does not belong to RPCs, states or total order.
-    pub(super) fn plain(&self, pool: Pool, from: Life, to: Uuid) -> impl Iterator<Item = Passage> {
+    pub(super) fn plain(
+        &self,
+        pool: Pool,
+        from: Incarnation,
+        to: Uuid,
+    ) -> impl Iterator<Item = Passage> {
         self.departures(pool, from, to).filter(|d| !d.wrapped).map(|d| d.passage)
     }
 
@@ -100,7 +115,7 @@ impl<'a> Meter<'a> {
         &self,
         pool: Pool,
         from: Uuid,
-        to: Life,
+        to: Incarnation,
     ) -> impl Iterator<Item = Passage> {
         self.arrivals.get(&(pool, from, to)).into_iter().flatten().copied()
     }

@@ -9,13 +9,13 @@ mod rest;
 mod tests;
 
 use super::{Conditions, Violation, exclusions, tally};
-use crate::connections::Life;
-use crate::history::{Fact, History, Phase, What};
+use crate::connections::Incarnation;
+use crate::history::{EventKind, Fact, History, Phase};
 use grants::Grants;
 use ledger::Ledger;
 use meter::Meter;
 use rest::Pair;
-use rgroups_core::event::CreditAccount;
+use rgroups_core::stack::event::CreditAccount;
 use rgroups_core::{Pool, Time, Uuid, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
     let mut found = Vec::new();
     for f in &h.facts {
-        if let (Some(life), What::Credits(pool, accounts)) = (f.life, &f.what) {
+        if let (Some(life), EventKind::Credits(pool, accounts)) = (f.life, &f.what) {
             found.extend(within_bounds(h, c, life, *pool, accounts, f.at));
         }
     }
@@ -47,7 +47,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
 fn within_bounds(
     h: &History,
     c: &Conditions,
-    life: Life,
+    life: Incarnation,
     pool: Pool,
     accounts: &[CreditAccount],
     at: Time,
@@ -95,10 +95,10 @@ fn at_rest(
     rest: usize,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut accounts: BTreeMap<(Pool, Life, Life), CreditAccount> = BTreeMap::new();
-    let mut sampled: BTreeSet<(Pool, Life)> = BTreeSet::new();
+    let mut accounts: BTreeMap<(Pool, Incarnation, Incarnation), CreditAccount> = BTreeMap::new();
+    let mut sampled: BTreeSet<(Pool, Incarnation)> = BTreeSet::new();
     for Fact { life, what, .. } in &h.facts[rest..] {
-        let (Some(life), What::Credits(pool, list)) = (life, what) else { continue };
+        let (Some(life), EventKind::Credits(pool, list)) = (life, what) else { continue };
         if !sampled.insert((*pool, *life)) {
             continue;
         }
@@ -122,7 +122,7 @@ fn at_rest(
 /// E3.
 fn right_peers(
     h: &History,
-    life: Life,
+    life: Incarnation,
     pool: Pool,
     list: &[CreditAccount],
     view: Option<Arc<View>>,

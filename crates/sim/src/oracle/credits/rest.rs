@@ -24,17 +24,17 @@ use super::super::{Limit, Violation, tally};
 use super::grants::{Grant, Grants};
 use super::ledger::{Ledger, beginning};
 use super::meter::{Meter, cost_between};
-use crate::connections::Life;
+use crate::connections::Incarnation;
 use crate::history::History;
-use rgroups_core::event::CreditAccount;
+use rgroups_core::stack::event::CreditAccount;
 use rgroups_core::{Pool, Time, View};
 use std::collections::BTreeMap;
 
 /// Both ends of an account.
 pub(super) struct Pair<'a> {
     pub(super) pool: Pool,
-    pub(super) sender: Life,
-    pub(super) receiver: Life,
+    pub(super) sender: Incarnation,
+    pub(super) receiver: Incarnation,
     pub(super) mine: &'a CreditAccount,
     pub(super) theirs: &'a CreditAccount,
 }

@@ -3,13 +3,13 @@
 use super::super::made::*;
 use super::*;
 use crate::history::MessageId;
-use rgroups_core::trace::Admitted;
+use rgroups_core::stack::trace::Admitted;
 use rgroups_core::wire::ProtId;
 use rgroups_core::{OpId, Trace};
 
 const MULTICAST: Pool = Pool::Multicast;
 
-fn account(peer: Life) -> CreditAccount {
+fn account(peer: Incarnation) -> CreditAccount {
     CreditAccount {
         peer: id(peer),
         balance: 1_000,
@@ -23,57 +23,62 @@ fn account(peer: Life) -> CreditAccount {
 }
 
 /// A sample of accounts that are whole, but for the one with `peer`.
-fn sample(h: &mut History, at: Life, peer: Life, change: impl Fn(&mut CreditAccount)) {
+fn sample(
+    h: &mut History,
+    at: Incarnation,
+    peer: Incarnation,
+    change: impl Fn(&mut CreditAccount),
+) {
     let mut list: Vec<CreditAccount> = [A, B, C].map(account).into();
     change(&mut list[peer.0]);
     list[peer.0].shown = list[peer.0].balance as i64;
-    push(h, at, What::Credits(MULTICAST, list));
+    push(h, at, EventKind::Credits(MULTICAST, list));
 }
 
-fn whole(h: &mut History, at: Life) {
+fn whole(h: &mut History, at: Incarnation) {
     sample(h, at, A, |_| {});
 }
 
-fn trace(h: &mut History, at: Life, fact: Trace) {
-    push(h, at, What::Trace(fact));
+fn trace(h: &mut History, at: Incarnation, fact: Trace) {
+    push(h, at, EventKind::Trace(fact));
 }
 
-fn grant(h: &mut History, at: Life, to: Life, bytes: u64) {
+fn grant(h: &mut History, at: Incarnation, to: Incarnation, bytes: u64) {
     trace(h, at, Trace::Granted { to: id(to), pool: MULTICAST, bytes });
 }
 
-fn credit(h: &mut History, at: Life, from: Life, bytes: u64) {
+fn credit(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
     trace(h, at, Trace::Credited { from: id(from), pool: MULTICAST, bytes });
 }
 
 /// A multicast of this size, admitted.
-fn cast(h: &mut History, from: Life, size: usize) -> MessageId {
+fn cast(h: &mut History, from: Incarnation, size: usize) -> MessageId {
     let m = send(h, from, None);
     h.messages[m.0 as usize].size = size;
     admit(h, from, size as u64, &[]);
     m
 }
 
-fn meter(h: &mut History, at: Life, fact: Trace) {
+fn meter(h: &mut History, at: Incarnation, fact: Trace) {
     let time = h.facts.last().expect("a started run").at;
-    h.metered.push(Fact { at: time, life: Some(at), what: What::Trace(fact) });
+    h.metered.push(Fact { at: time, life: Some(at), what: EventKind::Trace(fact) });
 }
 
 /// Flow control admits a multicast with these headers.
-fn admit(h: &mut History, from: Life, bytes: u64, headers: &[ProtId]) {
+fn admit(h: &mut History, from: Incarnation, bytes: u64, headers: &[ProtId]) {
     let headers = headers.to_vec();
     let m = Admitted { to: None, loopback: true, bytes, headers, fragment_of: None };
     meter(h, from, Trace::Admitted(m));
 }
 
-fn count(h: &mut History, at: Life, from: Life, bytes: u64) {
+fn count(h: &mut History, at: Incarnation, from: Incarnation, bytes: u64) {
     meter(h, at, Trace::Counted { from: id(from), pool: MULTICAST, bytes });
 }
 
 /// A makes an RPC, and then the accounts between A and B begin anew.
 fn merged_after_a_call() -> History {
     let mut h = together();
-    push(&mut h, A, What::Calls(OpId(1)));
+    push(&mut h, A, EventKind::Calls(OpId(1)));
     admit(&mut h, A, 300, &[ProtId::REQUEST_CORRELATOR]);
     count(&mut h, B, A, 300);
     merge(&mut h, A, 5);
@@ -90,10 +95,10 @@ fn come_to_rest(h: &mut History) {
 }
 
 /// A view of all three that ends a partition between A and the others.
-fn merge(h: &mut History, at: Life, n: u64) {
+fn merge(h: &mut History, at: Incarnation, n: u64) {
     let mut v = view(n, A, &[A, B, C]);
     v.subgroups = vec![view(n - 1, A, &[A]), view(n - 1, B, &[B, C])].into();
-    push(h, at, What::View(Arc::new(v)));
+    push(h, at, EventKind::View(Arc::new(v)));
 }
 
 fn found(h: &History) -> Vec<&'static str> {
@@ -149,10 +154,10 @@ fn an_account_of_a_stranger_and_none_of_a_member_break_e3() {
     let mut h = trio();
     install(&mut h, A, 1, A, &[A]);
     phase(&mut h, Phase::AtRest);
-    push(&mut h, A, What::Credits(MULTICAST, vec![account(A), account(B)]));
+    push(&mut h, A, EventKind::Credits(MULTICAST, vec![account(A), account(B)]));
     assert_eq!(found(&h), ["E3"]);
     h.facts.pop();
-    push(&mut h, A, What::Credits(MULTICAST, Vec::new()));
+    push(&mut h, A, EventKind::Credits(MULTICAST, Vec::new()));
     assert_eq!(found(&h), ["E3"]);
 }
 
@@ -281,9 +286,9 @@ fn only_a_message_sent_before_both_ends_had_the_account_may_stay_uncounted() {
 #[test]
 fn too_many_unread_bytes_break_e7() {
     let mut h = together();
-    push(&mut h, A, What::Unread(vec![(id(B), 6_000)]));
+    push(&mut h, A, EventKind::Unread(vec![(id(B), 6_000)]));
     assert!(found(&h).is_empty());
-    push(&mut h, A, What::Unread(vec![(id(B), 6_001)]));
+    push(&mut h, A, EventKind::Unread(vec![(id(B), 6_001)]));
     assert_eq!(found(&h), ["E7"]);
 }
 

@@ -6,10 +6,10 @@ use crate::payload::Kind;
 use crate::script::Words;
 use crate::swarm::draw::{COUNTERS, LOCKS};
 use rgroups_core::Duration;
-use rgroups_core::app::Sync;
-use rgroups_core::map::Change;
-use rgroups_core::protocols::counter::CounterAction;
-use rgroups_core::rpc::Wait;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::map::Change;
+use rgroups_core::services::rpc::Wait;
+use rgroups_core::stack::app::AckOptions;
 use rgroups_core::wire::{Flags, Value};
 
 impl Action {
@@ -32,7 +32,7 @@ impl Action {
             "resume" => Action::Resume(n),
             "reset" => Action::Reset(n),
             "slow" => Action::Slow(n, time(w)?),
-            "garbage" => Action::Strangers(n, w.number("the count")?),
+            "garbage" => Action::ForeignTrafficLog(n, w.number("the count")?),
             "consume" if w.next_if("on") => Action::Appetite(n, Appetite::Everything),
             "consume" if w.next_if("off") => Action::Appetite(n, Appetite::Nothing),
             "consume" => Action::Appetite(n, Appetite::Rate(w.number("the rate")?)),
@@ -106,7 +106,7 @@ fn send(w: &mut Words<'_>) -> Result<Outgoing, String> {
             "sync" => {
                 let level = one_of(w, &LEVELS)?;
                 let timeout = w.next_if("timeout").then(|| time(w)).transpose()?;
-                m.sync = Some(Sync { level, timeout, to: None });
+                m.sync = Some(AckOptions { level, timeout, to: None });
             }
             _ => match Kind::ALL.into_iter().find(|k| k.name() == word) {
                 Some(kind) => m.kind = kind,

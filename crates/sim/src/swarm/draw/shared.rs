@@ -3,8 +3,8 @@
 use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS};
 use crate::cluster::Provision;
 use rgroups_core::Duration;
-use rgroups_core::map::Change;
-use rgroups_core::protocols::counter::CounterAction;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::map::Change;
 use rgroups_core::wire::Value;
 
 impl Draw {

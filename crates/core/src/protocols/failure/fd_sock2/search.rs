@@ -1,7 +1,7 @@
 //! Looking for a member on the ports where its FD_SOCK2 may listen.
 
 use crate::Uuid;
-use crate::net::ConnId;
+use crate::stack::net::ConnId;
 use core::net::SocketAddr;
 
 /// The port number `index` steps above the monitor port of a transport at `port`: `port + offset +

@@ -4,7 +4,7 @@ use super::*;
 use crate::node::Port;
 use crate::node::pipe::{Net, monitor};
 use crate::protocols::failure::{VerifySuspect2, VerifySuspect2Config};
-use crate::testkit::{Solo, id, view};
+use crate::testing::solo::{Solo, id, view};
 use crate::{Group, Protocol};
 
 fn ms(n: u64) -> Duration {
@@ -280,7 +280,7 @@ fn refuse_all(s: &mut Solo) -> Vec<WireMessage> {
                     s.stack.receive(s.now, NetEvent::MonitorFailed { conn, refused: true });
                 }
                 NetOp::Frame(f) => sent.extend(f.messages.into_iter().map(|m| m.wire)),
-                NetOp::Row(_)
+                NetOp::Run(_)
                 | NetOp::MonitorSend { .. }
                 | NetOp::MonitorClose { .. }
                 | NetOp::RetainPeers(_)
@@ -342,7 +342,7 @@ fn who_was_cleared_is_announced_and_watched_again() {
                 });
             }
             NetOp::MonitorConnect { to, .. } => dialled |= to.port() == 7102,
-            NetOp::Row(_)
+            NetOp::Run(_)
             | NetOp::MonitorSend { .. }
             | NetOp::MonitorClose { .. }
             | NetOp::RetainPeers(_)

@@ -1,9 +1,10 @@
 //! What is asked, what ends it, and what of it goes up.
 
 use super::*;
-use crate::testkit::{Solo, id, pass_time, view};
+use crate::View;
+use crate::testing::solo::{Solo, id, pass_time, view};
+use crate::types::capabilities;
 use crate::wire::{Decode, Encode};
-use crate::{View, tag};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
@@ -172,7 +173,7 @@ fn a_member_that_stood_still_while_it_waited_waits_on() {
 }
 
 fn tagged(n: u64) -> Uuid {
-    tag::tagged(n << 32, n, tag::VERIFIES)
+    capabilities::tagged(n << 32, n, capabilities::VERIFIES)
 }
 
 /// Tagged members 1 to `n` in one view.

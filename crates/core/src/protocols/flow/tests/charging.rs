@@ -74,7 +74,7 @@ fn empty_messages_cost_the_floor_between_tagged_members_and_nothing_towards_java
     c.step();
     assert_eq!(c.account(0, Pool::Multicast, 1).balance, 100_000 - 128);
     assert_eq!(c.account(1, Pool::Multicast, 0).unconsumed, 128);
-    let java = [crate::testkit::id(1), crate::testkit::id(2)].into();
+    let java = [crate::testing::solo::id(1), crate::testing::solo::id(2)].into();
     let mut c = Cluster::of(java, &mfc(100_000, 0.1), &ufc(100_000, 0.1), 60_000);
     c.cast(0, 0, 0);
     c.cast(0, 5, 0);
@@ -136,7 +136,7 @@ fn accounts_are_whole_at_quiescence_whatever_the_flags() {
 
 #[test]
 fn credit_messages_that_java_charges_are_counted_as_consumed() {
-    let java = [crate::testkit::id(1), crate::testkit::id(2)].into();
+    let java = [crate::testing::solo::id(1), crate::testing::solo::id(2)].into();
     let mut c = Cluster::of(java, &mfc(100_000, 0.4), &ufc(100, 0.4), 60_000);
     let me = c.id(0);
     for _ in 0..20 {
@@ -146,6 +146,6 @@ fn credit_messages_that_java_charges_are_counted_as_consumed() {
         c.members[0].arrive(2, grant);
     }
     c.step();
-    assert!(!granted(&c, 0, crate::testkit::id(2)).is_empty());
+    assert!(!granted(&c, 0, crate::testing::solo::id(2)).is_empty());
     assert_eq!(c.account(0, Pool::Unicast, 1).unconsumed, 0);
 }

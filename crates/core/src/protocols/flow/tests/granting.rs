@@ -163,7 +163,7 @@ fn credit_of_strangers_and_nonsense_changes_nothing() {
         m.src = Some(from.into());
         m
     };
-    let stranger = crate::testkit_cluster::tagged(9);
+    let stranger = crate::testing::cluster::tagged(9);
     for m in [
         control(stranger, FcHeader::Replenish, Body::Long(50_000)),
         control(stranger, FcHeader::CreditRequest, Body::Long(50_000)),
@@ -185,7 +185,7 @@ fn credit_of_strangers_and_nonsense_changes_nothing() {
 #[test]
 fn granting_twice_is_visible_in_the_accounts() {
     let mut c = cluster(2, 100_000, 0.4);
-    c.members[1].stack.enable_mutant(crate::mutants::Mutant::CreditsGrantedTwice);
+    c.members[1].stack.enable_mutant(crate::stack::mutants::Mutant::CreditsGrantedTwice);
     c.unicast(0, 1, 60_000, 1);
     c.consuming[1] = false;
     c.unicast(0, 1, 39_000, 1);

@@ -1,9 +1,12 @@
 //! Both layers at work in small groups, over a network without delay.
 
+mod credits;
+
 use super::{CreditRequests, MfcConfig, UfcConfig};
-use crate::attributes::{Attributes, ByteSize};
-use crate::testkit_cluster::Cluster;
-use crate::wire::{Body, Flags, Header, Hints, Message, ProtId, header::FcHeader};
+use crate::testing::cluster::Cluster;
+use crate::types::attributes::{Attributes, ByteSize};
+use crate::wire::header::FcHeader;
+use crate::wire::{Body, Flags, Header, Hints, Message, ProtId};
 use crate::{Pool, Rng, SendRefusal, Time, Trace, Uuid, View};
 use alloc::boxed::Box;
 use alloc::vec::Vec;

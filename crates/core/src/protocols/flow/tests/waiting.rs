@@ -153,7 +153,7 @@ fn more_than_the_lines_take_waits_above_and_follows_in_order() {
     }
     c.step();
     assert_eq!(c.gauge(0, "MFC", "waiting_messages"), 3);
-    assert_eq!(c.gauge(0, "ENTRY", "waiting_messages"), 25);
+    assert_eq!(c.gauge(0, "ADMISSION", "waiting_messages"), 25);
     c.resume(1);
     c.run(6 * SECOND);
     let fills: Vec<u8> = c.delivered[1].iter().map(|(_, b)| b[0]).collect();

@@ -1,7 +1,7 @@
 use super::*;
-use crate::attributes::ByteSize;
 use crate::protocols::gms::payload;
-use crate::testkit::view;
+use crate::testing::solo::view;
+use crate::types::attributes::ByteSize;
 
 fn to(m: u64, n: u8) -> wire::Message {
     wire::Message::unicast(id(m), wire::Body::bytes(Vec::from([n])))

@@ -1,7 +1,7 @@
 use super::*;
 use crate::Digest;
 use crate::protocols::gms::payload;
-use crate::testkit::view;
+use crate::testing::solo::view;
 use crate::wire::Flags;
 
 fn welcome(v: &View, digest: &Digest) -> wire::Message {

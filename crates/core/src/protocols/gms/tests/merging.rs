@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocols::gms::payload;
-use crate::testkit::view;
+use crate::testing::solo::view;
 use crate::wire::MergeId;
 
 /// Members 1 to `n`, split into `part` and the others, both sides having noticed.

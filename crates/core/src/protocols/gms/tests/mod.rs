@@ -11,16 +11,18 @@ mod views;
 mod waiting;
 
 use super::{Gms, GmsConfig};
-use crate::event::{Event, Found, Purpose, Query};
-use crate::protocol::{Interests, Protocol, Spec};
 use crate::protocols::merge3::{Merge3, Merge3Config};
 use crate::protocols::reliable::{
     Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
 };
 use crate::protocols::stable::{Stable, StableConfig};
-use crate::testkit::{Solo, exchange, id};
+use crate::stack::event::{Event, Found, Purpose, Query};
+use crate::stack::protocol::{Interests, Protocol, Spec};
+use crate::testing::solo::{Solo, exchange, id};
 use crate::wire::header::GmsKind;
-use crate::wire::{self, Header, ProtId, SeqnoPair};
+use crate::wire::{
+    Header, ProtId, SeqnoPair, {self},
+};
 use crate::{Answer, AppEvent, Cx, Dir, Evidence, Flow, Group, Suspicion, Trace, Uuid, View};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocols::gms::payload;
-use crate::testkit::view;
+use crate::testing::solo::view;
 
 #[test]
 fn views_after_the_first_travel_as_differences() {
@@ -94,7 +94,7 @@ fn a_view_that_does_not_follow_ours_is_asked_for() {
 
 #[test]
 fn a_view_that_a_stranger_leads_or_in_another_order_continues_another_one_unless_jgroups_made_it() {
-    let [ours, theirs] = [crate::tag::tagged(3, 9, 0), id(9)];
+    let [ours, theirs] = [crate::types::capabilities::tagged(3, 9, 0), id(9)];
     let (one, two) = (id(1), id(2));
     for (creator, members, number) in [
         (ours, [ours, one, two], 1),
@@ -166,7 +166,7 @@ fn a_view_number_cannot_exhaust_the_numbers() {
 #[test]
 fn a_mutant_that_skips_a_view_disagrees_with_the_others() {
     let mut c = Cluster::formed(2);
-    c.at(2).stack.enable_mutant(crate::mutants::Mutant::ViewSkipped);
+    c.at(2).stack.enable_mutant(crate::stack::mutants::Mutant::ViewSkipped);
     c.add(3, GmsConfig::default());
     assert_ne!(c.view(1), c.view(2));
 }
@@ -175,7 +175,7 @@ fn a_mutant_that_skips_a_view_disagrees_with_the_others() {
 #[test]
 fn a_mutant_that_applies_differences_to_any_base_has_other_members_in_the_same_view() {
     let mut c = Cluster::formed(2);
-    c.at(2).stack.enable_mutant(crate::mutants::Mutant::DeltaOnWrongBase);
+    c.at(2).stack.enable_mutant(crate::stack::mutants::Mutant::DeltaOnWrongBase);
     c.at(1).arrive(4, payload::join_request(id(1), id(4)).wire);
     c.settle_losing(|_, to, m| to == id(2) && kind(m) == Some(GmsKind::View));
     for m in [2, 4] {

@@ -1,11 +1,14 @@
 //! Views that wait: what is below says when the tails are repaired, and a test says it in its place.
 
 use super::*;
-use crate::protocols::gms::payload::{self, JoinAnswer};
-use crate::{Digest, Message, ViewId, tag};
+use crate::protocols::gms::payload::{
+    JoinAnswer, {self},
+};
+use crate::types::capabilities;
+use crate::{Digest, Message, ViewId};
 
 fn survivor(n: u64) -> Uuid {
-    tag::tagged(n << 32, n, tag::TAIL_REPAIR)
+    capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
 }
 
 fn view(n: u64, creator: u64, members: &[u64]) -> View {

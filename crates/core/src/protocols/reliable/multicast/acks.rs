@@ -11,12 +11,16 @@ use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
 use super::super::window::Window;
 use super::ReliableMulticast;
-use crate::event::{Rest, Room};
-use crate::protocols::suspensions::Suspensions;
-use crate::wire::{self, Body, Flags, Header, header::NakAckHeader};
+use crate::stack::event::{Outstanding, SendCapacity};
+use crate::types::capabilities;
+use crate::types::suspensions::Suspensions;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{
+    Body, Flags, Header, {self},
+};
 use crate::{
     Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Message, Pool, Query, SendRefusal, Time,
-    Trace, Uuid, View, tag,
+    Trace, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -90,7 +94,7 @@ impl Acks {
     }
 
     /// What was accepted and waits for room in the window.
-    pub(super) fn unsent(&self, window: &Window, local: Uuid) -> Option<Rest> {
+    pub(super) fn unsent(&self, window: &Window, local: Uuid) -> Option<Outstanding> {
         self.backlog.unsent(|_| self.blockers(window, local))
     }
 
@@ -270,7 +274,7 @@ impl ReliableMulticast {
         for m in v.members.iter().filter(|m| **m != local) {
             acks.table.entry(*m).or_insert(low);
         }
-        acks.counts_bytes = v.members.iter().all(|m| tag::is_rgroups(*m));
+        acks.counts_bytes = v.members.iter().all(|m| capabilities::is_rgroups(*m));
         if !acks.all_others_have(self.own.window.received()) {
             self.announce_again(cx);
         }
@@ -318,7 +322,7 @@ impl ReliableMulticast {
     }
 
     /// Whether a multicast may enter.
-    pub(super) fn room(&self, length: u64, local: Uuid) -> Option<Room> {
+    pub(super) fn room(&self, length: u64, local: Uuid) -> Option<SendCapacity> {
         let acks = self.acks.as_ref()?;
         let window = &self.own.window;
         let by = || acks.blockers(window, local);

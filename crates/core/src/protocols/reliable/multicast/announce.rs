@@ -9,8 +9,12 @@
 use super::super::window::{LEAST_COST, Window};
 use super::ReliableMulticast;
 use super::config::{MulticastSettings, Purging};
-use crate::wire::{self, Body, Flags, Header, ProtId, header::NakAckHeader};
-use crate::{Batch, Cx, Dir, Duration, Event, Group, Message, Time, TimerKey, Trace, Uuid, tag};
+use crate::types::capabilities;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{
+    Body, Flags, Header, ProtId, {self},
+};
+use crate::{Batch, Cx, Dir, Duration, Event, Group, Message, Time, TimerKey, Trace, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -105,7 +109,7 @@ impl ReliableMulticast {
     /// JGroups reports by payload alone: small messages would fill the window long before it does.
     fn own_cost(&self, group: &Group) -> u64 {
         let window = &self.own.window;
-        let least = match group.members().iter().all(|m| tag::is_rgroups(*m)) {
+        let least = match group.members().iter().all(|m| capabilities::is_rgroups(*m)) {
             true => window.messages() * LEAST_COST,
             false => 0,
         };
@@ -167,10 +171,15 @@ impl ReliableMulticast {
         let last = self.own.to_confirm;
         let stable = last.wrapping_sub(self.own.window.low()) <= 0;
         #[cfg(feature = "mutants")]
-        let stable = stable || cx.mutant(crate::mutants::Mutant::TailNotConfirmed);
+        let stable = stable || cx.mutant(crate::stack::mutants::Mutant::TailNotConfirmed);
         let lacks = |m: &Uuid| !stable && *m != cx.local() && !confirmed.contains(m);
-        let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) =
-            cx.group().members().iter().copied().filter(lacks).partition(|m| tag::is_rgroups(*m));
+        let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = cx
+            .group()
+            .members()
+            .iter()
+            .copied()
+            .filter(lacks)
+            .partition(|m| capabilities::is_rgroups(*m));
         if ours.is_empty() && foreign.is_empty() {
             self.own.announcing = Announcing::Quiet;
             return;

@@ -2,7 +2,7 @@
 
 use super::super::intake::Capacity;
 use super::super::window::Limits;
-use crate::attributes::ByteSize;
+use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
 use core::time::Duration;
 

@@ -172,7 +172,7 @@ impl ReliableMulticast {
                 None => continue,
             };
             #[cfg(feature = "mutants")]
-            if cx.mutant(crate::mutants::Mutant::WindowPurgedTooEarly) {
+            if cx.mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly) {
                 window.purge(window.delivered());
             }
             if let Some(upto) = window.purge(pair.delivered) {

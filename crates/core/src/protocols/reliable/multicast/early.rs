@@ -1,8 +1,9 @@
 //! Multicasts that come too early: before our join is complete they wait; of senders that are not
 //! members yet only the highest number is remembered, so that it can be asked for once they are.
 
-use super::super::parking::Parking;
-use crate::wire::{ProtId, SeqnoPair, header::NakAckHeader};
+use super::super::payload_arena::PayloadArena;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{ProtId, SeqnoPair};
 use crate::{Batch, Cx, DropReason, Uuid};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -29,7 +30,7 @@ impl Early {
         batch: &mut Batch,
         id: ProtId,
         most: usize,
-        parking: &mut Parking,
+        parking: &mut PayloadArena,
         cx: &mut Cx<'_>,
     ) {
         let src = batch.src;

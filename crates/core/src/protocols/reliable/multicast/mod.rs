@@ -13,10 +13,10 @@ mod announce;
 mod config;
 mod digests;
 mod early;
-mod farewell;
+mod leave_ack;
 mod receive;
 pub(super) mod repair;
-mod rows;
+mod runs;
 mod serve;
 mod sync;
 
@@ -24,17 +24,19 @@ pub use config::{MulticastSettings, Nakack2Config, Nakack4Config};
 
 use super::backlog::REPORT;
 use super::intake::Intake;
-use super::parking::Parking;
-use super::retransmit::{self, EARLY, Schedule, Served, TICK};
+use super::payload_arena::PayloadArena;
+use super::retransmit::{
+    EARLY, Schedule, Served, TICK, {self},
+};
 use super::syncs::{Arrivals, OwnSyncs};
 use super::unfinished::Unfinished;
 use super::window::Window;
-use crate::event::StreamPosition;
-use crate::event::WindowKind;
-use crate::wire::{Flags, Header, Hints, ProtId, header::NakAckHeader};
+use crate::stack::event::{StreamPosition, WindowKind};
+use crate::wire::header::NakAckHeader;
+use crate::wire::{Flags, Header, Hints, ProtId};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Flow, Group, Interests, Message, Protocol, Query, Row,
-    RowFlow, Service, Spec, TimerKey, Trace, Traffic, Uuid,
+    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
+    Protocol, Query, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
 };
 use acks::Acks;
 use alloc::collections::BTreeMap;
@@ -42,7 +44,7 @@ use alloc::vec::Vec;
 use announce::{ANNOUNCE, Own};
 use config::Purging;
 use early::{Early, Heard};
-use farewell::Farewell;
+use leave_ack::LeaveAck;
 use repair::{REPAIR, Repair};
 use serve::Resent;
 
@@ -66,8 +68,8 @@ pub struct ReliableMulticast {
     resent: Resent,
     served: Served,
     repair: Repair,
-    farewell: Option<Farewell>,
-    parking: Parking,
+    farewell: Option<LeaveAck>,
+    parking: PayloadArena,
     schedule: Schedule,
     requests: retransmit::Counters,
     counters: Counters,
@@ -136,7 +138,7 @@ impl ReliableMulticast {
             served: Served::default(),
             repair: Repair::default(),
             farewell: None,
-            parking: Parking::default(),
+            parking: PayloadArena::default(),
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
             settings,
@@ -228,9 +230,9 @@ impl Protocol for ReliableMulticast {
                 consumed: self.acks.is_some(),
                 ..Interests::default()
             },
-            provides: &[Service::ReliableMulticast],
-            needs_below: &[Service::Transport],
-            needs_above: &[Service::Membership],
+            provides: &[Facility::ReliableMulticast],
+            needs_below: &[Facility::Transport],
+            needs_above: &[Facility::Membership],
         }
     }
 
@@ -276,12 +278,12 @@ impl Protocol for ReliableMulticast {
         }
     }
 
-    fn row_down(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.number_row(row, cx)
+    fn run_down(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.number_run(row, cx)
     }
 
-    fn row_up(&mut self, row: &mut Row, cx: &mut Cx<'_>) -> RowFlow {
-        self.receive_row(row, cx)
+    fn run_up(&mut self, row: &mut MessageRun, cx: &mut Cx<'_>) -> RunFlow {
+        self.receive_run(row, cx)
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -330,15 +332,15 @@ impl Protocol for ReliableMulticast {
             Query::MergeBoundary(of) => self.merged_at.get(of).copied().map(Answer::Number),
             Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
             Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
-            Query::Unsent => self.unsent(group).map(Answer::Rest),
+            Query::Unsent => self.unsent(group).map(Answer::Outstanding),
             Query::Queued(filter) if filter.dest.is_none() => {
                 let waiting_for_room = self.acks.iter().flat_map(Acks::queued);
                 filter.answer(self.repair.kept_back().iter().chain(waiting_for_room))
             }
-            Query::Unconfirmed => self.unconfirmed().map(Answer::Rest),
+            Query::Unconfirmed => self.unconfirmed().map(Answer::Outstanding),
             Query::OwnRoom => self.own_room(group).map(Answer::Bytes),
-            Query::Room { dest: None, bytes, .. } => {
-                self.room(*bytes as u64, group.local).map(Answer::Room)
+            Query::SendCapacity { dest: None, bytes, .. } => {
+                self.room(*bytes as u64, group.local).map(Answer::SendCapacity)
             }
             Query::Windows => {
                 let gauge = |m: &Uuid, w: &Window| w.gauge(*m, WindowKind::Multicast);

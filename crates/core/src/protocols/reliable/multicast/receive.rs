@@ -4,7 +4,8 @@
 use super::super::syncs;
 use super::super::window::Taken;
 use super::{Phase, ReliableMulticast};
-use crate::wire::{Flags, Header, ProtId, header::NakAckHeader};
+use crate::wire::header::NakAckHeader;
+use crate::wire::{Flags, Header, ProtId};
 use crate::{AppEvent, Batch, Cx, Dir, DropReason, Event, Message, Trace};
 
 /// What our header of a message says, if it has one.
@@ -30,7 +31,7 @@ impl ReliableMulticast {
         // What the others have when the view is installed is not known yet.
         let shut = self.repair.is_shut();
         #[cfg(feature = "mutants")]
-        let shut = shut && !cx.mutant(crate::mutants::Mutant::NotHeldBackForView);
+        let shut = shut && !cx.mutant(crate::stack::mutants::Mutant::NotHeldBackForView);
         batch.retain(|m| match header(m, id) {
             None => true,
             Some(NakAckHeader::Msg(n)) => {
@@ -77,8 +78,8 @@ impl ReliableMulticast {
             sender.unanswered = 0;
         }
         if window.evicted() > 0 && !core::mem::replace(&mut sender.evicting, true) {
-            cx.trace(|| Trace::KeptNoLonger { of: src });
-            cx.tell(AppEvent::KeptNoLonger { of: src });
+            cx.trace(|| Trace::UnstableEvicted { of: src });
+            cx.notify_app(AppEvent::UnstableEvicted { of: src });
         }
         if awaited {
             sender.window.gaps.hurry();

@@ -4,10 +4,16 @@
 //! whoever else misses it is helped too, and the same request of others within a few milliseconds
 //! is answered with it. Who asks again did not get it and is answered alone.
 
-use super::super::retransmit::{self, MOST_RESENT, MOST_RESENT_BYTES};
+use super::super::retransmit::{
+    MOST_RESENT, MOST_RESENT_BYTES, {self},
+};
 use super::ReliableMulticast;
-use crate::wire::{self, Header, Hints, ProtId, header::NakAckHeader};
-use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Uuid, tag};
+use crate::types::capabilities;
+use crate::wire::header::NakAckHeader;
+use crate::wire::{
+    Header, Hints, ProtId, {self},
+};
+use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Uuid};
 use alloc::collections::BTreeMap;
 
 /// Requests of others within this time are answered by what was just multicast.
@@ -112,7 +118,7 @@ impl ReliableMulticast {
         }
         if gone {
             cx.raise(Dir::Up, Event::AskedForStable(requester));
-            if own && self.acks.is_some() && tag::is_rgroups(requester) {
+            if own && self.acks.is_some() && capabilities::is_rgroups(requester) {
                 self.report_purged(requester, self.own.window.low(), cx);
             }
         }

@@ -2,7 +2,8 @@
 //! not.
 
 use super::ReliableMulticast;
-use crate::wire::{Header, Hints, header::NakAckHeader};
+use crate::wire::header::NakAckHeader;
+use crate::wire::{Header, Hints};
 use crate::{Cx, Dir, Event, Message, Uuid};
 use alloc::vec::Vec;
 

@@ -5,10 +5,11 @@
 use super::super::backlog::Backlog;
 use super::super::intake::{Capacity, Intake, in_window};
 use super::{ReceiveConnection, ReliableUnicast};
-use crate::event::{Rest, Room};
+use crate::stack::event::{Outstanding, SendCapacity};
+use crate::types::capabilities;
 use crate::{
     Batch, Consumed, Cx, Duration, Event, Flow, Group, Message, Pool, Query, SendRefusal, Uuid,
-    View, tag,
+    View,
 };
 use alloc::vec::Vec;
 
@@ -76,7 +77,7 @@ impl ReliableUnicast {
             return bounds.own.free(&bounds.capacity, group.calls_pending);
         }
         match self.sends.get(&peer) {
-            Some(conn) => bounds.capacity.free(&conn.window, tag::is_rgroups(peer)),
+            Some(conn) => bounds.capacity.free(&conn.window, capabilities::is_rgroups(peer)),
             None => (u64::from(bounds.capacity.messages), u64::MAX),
         }
     }
@@ -122,7 +123,7 @@ impl ReliableUnicast {
     pub(super) fn may_give_up(&self, peer: Uuid) -> bool {
         let waits = |c: &ReceiveConnection| c.intake.unconsumed() > 0;
         self.bounds.is_some()
-            && !tag::is_rgroups(peer)
+            && !capabilities::is_rgroups(peer)
             && self.receives.get(&peer).is_some_and(waits)
     }
 
@@ -130,7 +131,7 @@ impl ReliableUnicast {
     pub(super) fn keep_senders_alive(&mut self, cx: &mut Cx<'_>) {
         let Some(bounds) = &self.bounds else { return };
         for (peer, conn) in &mut self.receives {
-            if tag::is_rgroups(*peer) || conn.intake.unconsumed() == 0 {
+            if capabilities::is_rgroups(*peer) || conn.intake.unconsumed() == 0 {
                 continue;
             }
             if cx.now.since(conn.moved_at) >= ALIVE {
@@ -236,14 +237,14 @@ impl ReliableUnicast {
     }
 
     /// Whether a message to `peer` may enter.
-    pub(super) fn room(&self, peer: Uuid, length: u64, group: &Group) -> Option<Room> {
+    pub(super) fn room(&self, peer: Uuid, length: u64, group: &Group) -> Option<SendCapacity> {
         let bounds = self.bounds.as_ref()?;
         let free = self.free(bounds, peer, group);
         Some(bounds.backlog.room(Some(peer), free, length, || only(Some(peer))))
     }
 
     /// What was accepted and waits for room in a window.
-    pub(super) fn unsent(&self) -> Option<Rest> {
+    pub(super) fn unsent(&self) -> Option<Outstanding> {
         self.bounds.as_ref()?.backlog.unsent(only)
     }
 }

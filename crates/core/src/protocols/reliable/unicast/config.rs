@@ -1,7 +1,7 @@
 //! The configurations of reliable unicast, one per dialect, and what they come to.
 
 use super::super::intake::Capacity;
-use crate::attributes::ByteSize;
+use crate::types::attributes::ByteSize;
 use crate::wire::ProtId;
 use core::time::Duration;
 

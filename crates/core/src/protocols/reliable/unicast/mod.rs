@@ -11,9 +11,9 @@
 //! Two dialects differ in what is acknowledged and what may be sent: with UNICAST3 what has arrived,
 //! without a limit; with UNICAST4 what was consumed, and senders wait ([`capacity`]).
 
-mod aside;
 mod capacity;
 mod config;
+mod early_messages;
 mod probe;
 mod receive;
 mod send;
@@ -21,21 +21,25 @@ mod send;
 pub use config::{Unicast3Config, Unicast4Config, UnicastSettings};
 
 use super::backlog::REPORT;
-use super::parking::Parking;
-use super::retransmit::{self, EARLY, Schedule, Served, TICK};
-use crate::batch::Marks;
-use crate::event::StreamPosition;
-use crate::event::WindowKind;
-use crate::wire::{self, Body, Flags, Header, ProtId, header::UnicastHeader};
+use super::payload_arena::PayloadArena;
+use super::retransmit::{
+    EARLY, Schedule, Served, TICK, {self},
+};
+use crate::stack::event::{StreamPosition, WindowKind};
+use crate::types::batch::Marks;
+use crate::wire::header::UnicastHeader;
+use crate::wire::{
+    Body, Flags, Header, ProtId, {self},
+};
 use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Duration, Event, Flow, Group, Interests, Message, Protocol,
-    Query, Service, Spec, Time, TimerKey, Traffic, Uuid, View,
+    Answer, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, Group, Interests, Message,
+    Protocol, Query, Spec, Time, TimerKey, Traffic, Uuid, View,
 };
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use aside::Aside;
 use capacity::Bounds;
+use early_messages::EarlyMessages;
 use receive::ReceiveConnection;
 use send::SendConnection;
 
@@ -52,7 +56,7 @@ pub struct ReliableUnicast {
     bounds: Option<Bounds>,
     sends: BTreeMap<Uuid, SendConnection>,
     receives: BTreeMap<Uuid, ReceiveConnection>,
-    aside: Aside,
+    aside: EarlyMessages,
     view: Option<Arc<View>>,
     /// Survives a restart, so that a new life never reuses the name of an old connection.
     next_conn_id: i16,
@@ -60,7 +64,7 @@ pub struct ReliableUnicast {
     last_stamp: i32,
     schedule: Schedule,
     served: Served,
-    parking: Parking,
+    parking: PayloadArena,
     reaping: bool,
     requests: retransmit::Counters,
     counters: Counters,
@@ -115,12 +119,12 @@ impl ReliableUnicast {
             bounds: s.capacity.map(Bounds::new),
             sends: BTreeMap::new(),
             receives: BTreeMap::new(),
-            aside: Aside::default(),
+            aside: EarlyMessages::default(),
             view: None,
             next_conn_id: 0,
             last_stamp: 0,
             served: Served::default(),
-            parking: Parking::default(),
+            parking: PayloadArena::default(),
             reaping: false,
             requests: retransmit::Counters::default(),
             counters: Counters::default(),
@@ -241,8 +245,8 @@ impl Protocol for ReliableUnicast {
                 consumed: self.bounds.is_some(),
                 ..Interests::default()
             },
-            provides: &[Service::ReliableUnicast],
-            needs_below: &[Service::Transport],
+            provides: &[Facility::ReliableUnicast],
+            needs_below: &[Facility::Transport],
             needs_above: &[],
         }
     }
@@ -320,8 +324,8 @@ impl Protocol for ReliableUnicast {
 
     fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
         match q {
-            Query::Room { dest: Some(peer), bytes, .. } => {
-                self.room(*peer, *bytes as u64, group).map(Answer::Room)
+            Query::SendCapacity { dest: Some(peer), bytes, .. } => {
+                self.room(*peer, *bytes as u64, group).map(Answer::SendCapacity)
             }
             Query::DeliveredUpTo { of, multicast: false } => {
                 self.receives.get(of).map(|c| Answer::Number(c.window.delivered()))
@@ -329,9 +333,9 @@ impl Protocol for ReliableUnicast {
             Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }) => {
                 Some(Answer::Held(self.receives.get(of)?.conn_id != *conn_id))
             }
-            Query::Unsent => self.unsent().map(Answer::Rest),
+            Query::Unsent => self.unsent().map(Answer::Outstanding),
             Query::Queued(filter) => filter.answer(self.bounds.as_ref()?.queued(filter.dest?)),
-            Query::Unconfirmed => self.unconfirmed(group).map(Answer::Rest),
+            Query::Unconfirmed => self.unconfirmed(group).map(Answer::Outstanding),
             Query::Windows => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));

@@ -3,14 +3,17 @@
 
 use super::super::intake::Intake;
 use super::super::retransmit;
-use super::super::syncs::{self, Arrivals, Mark};
+use super::super::syncs::{
+    Arrivals, Mark, {self},
+};
 use super::super::window::{Limits, Taken, Window};
-use super::aside::Offered;
+use super::early_messages::Offered;
 use super::probe::Probe;
 use super::{ReliableUnicast, Standing, header};
-use crate::event::WindowKind;
 use crate::protocols::gms::holding_cost;
-use crate::wire::{Flags, Header, ProtId, header::UnicastHeader};
+use crate::stack::event::WindowKind;
+use crate::wire::header::UnicastHeader;
+use crate::wire::{Flags, Header, ProtId};
 use crate::{Answer, Batch, Cx, Dir, DropReason, Duration, Event, Message, Query, Time, Uuid};
 use alloc::vec::Vec;
 

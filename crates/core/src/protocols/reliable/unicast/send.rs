@@ -9,9 +9,11 @@ use super::super::unfinished::Unfinished;
 use super::super::window::Window;
 use super::probe::Probe;
 use super::{PROBE, ReliableUnicast, Standing};
-use crate::event::Rest;
-use crate::wire::{Flags, Header, ProtId, SeqnoList, header::UnicastHeader};
-use crate::{Cx, Dir, DropReason, Duration, Event, Group, Message, Time, Trace, Uuid, View, tag};
+use crate::stack::event::Outstanding;
+use crate::types::capabilities;
+use crate::wire::header::UnicastHeader;
+use crate::wire::{Flags, Header, ProtId, SeqnoList};
+use crate::{Cx, Dir, DropReason, Duration, Event, Group, Message, Time, Trace, Uuid, View};
 use alloc::vec::Vec;
 
 /// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.
@@ -142,7 +144,7 @@ impl ReliableUnicast {
             let header = UnicastHeader::Data { seqno, conn_id, first: seqno == 1 };
             m.headers.put(id, Header::Unicast(header));
         });
-        if !tag::is_rgroups(peer) {
+        if !capabilities::is_rgroups(peer) {
             conn.syncs.note(&msg.wire, seqno);
         } else if msg.headers.get(ProtId::GMS).is_none() {
             // Membership has its own repetitions, and one message for each member of a large group.
@@ -261,7 +263,7 @@ impl ReliableUnicast {
             if !conn.is_overdue(cx.now, interval, threshold) {
                 return true;
             }
-            if bounded && tag::is_rgroups(*peer) && cx.is_member(*peer) {
+            if bounded && capabilities::is_rgroups(*peer) && cx.is_member(*peer) {
                 probes.push((*peer, Probe { conn_id: conn.conn_id, highest: last }));
             } else {
                 again.extend(conn.window.get(last).map(|m| (*peer, last, m)));
@@ -300,15 +302,15 @@ impl ReliableUnicast {
         let Some(conn) = self.sends.get_mut(&peer).filter(|_| peer != cx.local()) else { return };
         let probe = Probe { conn_id: conn.conn_id, highest: conn.window.received() };
         conn.awaited.get_or_insert(probe.highest);
-        if conn.unconfirmed() > 0 && tag::is_rgroups(peer) {
+        if conn.unconfirmed() > 0 && capabilities::is_rgroups(peer) {
             self.probe([(peer, probe)].into(), cx);
         }
     }
 
-    pub(super) fn unconfirmed(&self, group: &Group) -> Option<Rest> {
+    pub(super) fn unconfirmed(&self, group: &Group) -> Option<Outstanding> {
         let open = self.sends.iter().filter(|(m, c)| c.unconfirmed() > 0 && group.is_member(**m));
         let count = open.clone().map(|(_, c)| c.unconfirmed()).sum();
-        (count > 0).then(|| Rest { count, by: open.map(|(m, _)| *m).collect() })
+        (count > 0).then(|| Outstanding { count, by: open.map(|(m, _)| *m).collect() })
     }
 
     fn probe(&self, probes: Vec<(Uuid, Probe)>, cx: &mut Cx<'_>) {

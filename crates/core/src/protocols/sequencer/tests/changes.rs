@@ -169,7 +169,7 @@ fn a_message_that_its_sender_has_multicast_itself_meanwhile_does_not_come_back_t
 #[test]
 fn without_the_forward_table_what_was_on_its_way_is_lost_and_what_comes_later_is_not() {
     let config = SequencerConfig { flush_forward_table: false, ..SequencerConfig::default() };
-    let probe = crate::testkit::Probe(Arc::default());
+    let probe = crate::testing::solo::Probe(Arc::default());
     let layers: Vec<Box<dyn Protocol>> =
         [Box::new(Sequencer::new(config)) as Box<dyn Protocol>, Box::new(probe)].into();
     let mut m = Solo::topped(2, tagged(2), layers);

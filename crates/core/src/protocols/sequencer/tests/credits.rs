@@ -1,8 +1,8 @@
 //! Flow control end to end: what waits is bounded, and who is slow slows the senders down.
 
-use crate::attributes::ByteSize;
 use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testkit_cluster::Cluster;
+use crate::testing::cluster::Cluster;
+use crate::types::attributes::ByteSize;
 use crate::wire::{Body, Message};
 use crate::{Pool, SendRefusal, Uuid, View};
 use alloc::vec::Vec;

@@ -6,8 +6,8 @@ mod foreign;
 mod order;
 
 use super::*;
-use crate::testkit::{Solo, exchange};
-use crate::testkit_cluster::tagged;
+use crate::testing::cluster::tagged;
+use crate::testing::solo::{Solo, exchange};
 use crate::wire::{Body, Message as Wire};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -15,7 +15,7 @@ use alloc::string::String;
 /// A member with nothing but SEQUENCER.
 fn member(n: u64, local: Uuid) -> Solo {
     let sequencer = Sequencer::new(SequencerConfig::default());
-    let probe = crate::testkit::Probe(Arc::default());
+    let probe = crate::testing::solo::Probe(Arc::default());
     Solo::topped(n, local, [Box::new(sequencer) as Box<dyn Protocol>, Box::new(probe)].into())
 }
 

@@ -5,7 +5,9 @@
 //! each other the last sequence number that they used before it, and their windows start there.
 
 use super::super::ReliableMulticast;
-use super::payload::{self, Boundary};
+use super::payload::{
+    Boundary, {self},
+};
 use super::ranges::after;
 use crate::wire::SeqnoPair;
 use crate::{Cx, DropReason, Group, Uuid, View, ViewId};

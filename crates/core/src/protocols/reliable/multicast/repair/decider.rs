@@ -3,11 +3,15 @@
 
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
-use super::decision::{self, Heard};
+use super::decision::{
+    Heard, {self},
+};
 use super::payload::{Cut, Holding, Report};
 use super::{MISSES_VIEW, PATIENCE, Step};
-use crate::wire::{Header, header::NakAckHeader};
-use crate::{Cx, Dir, Event, Uuid, tag};
+use crate::types::capabilities;
+use crate::wire::Header;
+use crate::wire::header::NakAckHeader;
+use crate::{Cx, Dir, Event, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -21,7 +25,7 @@ impl ReliableMulticast {
         let reports = &self.repair.reports;
         let about_it = || reports.iter().filter(|(_, (id, _))| *id == run.view.id);
         #[cfg(feature = "mutants")]
-        let silent = match cx.mutant(crate::mutants::Mutant::ReportsNotAwaited) {
+        let silent = match cx.mutant(crate::stack::mutants::Mutant::ReportsNotAwaited) {
             true => Vec::new(),
             false => silent,
         };
@@ -39,7 +43,7 @@ impl ReliableMulticast {
             true => Heard::All,
             false => Heard::Some,
         };
-        let repairs = tag::repairs_tails(local);
+        let repairs = capabilities::repairs_tails(local);
         // What is decided here stands, whatever another part of a merge has decided.
         let cuts = own.windows.iter().filter(|w| w.cut.is_none()).filter_map(|w| {
             let others = about_it().filter_map(|(_, (_, r))| r.of(w.of));

@@ -19,7 +19,7 @@
 //! Every wait ends: after [`PATIENCE`] a silent decider is replaced by the next, a silent survivor
 //! decided without; after three times that long a member installs the view with what it has. Such
 //! decisions are marked ([`Cut::certain`]), and whoever acts on one says so
-//! ([`Trace::TailUnknown`]) and counts it. [`decision`] is the rule, [`payload`] what travels,
+//! ([`Trace::FlushIncomplete`]) and counts it. [`decision`] is the rule, [`payload`] what travels,
 //! [`decider`] and [`survivor`] the two parts that members play.
 
 mod boundaries;
@@ -33,10 +33,11 @@ mod synchrony;
 mod tests;
 
 use super::{ReliableMulticast, Sender};
+use crate::types::capabilities;
 use crate::wire::Flags;
 use crate::{
     Answer, AppEvent, Batch, Cx, Dir, Duration, Event, Group, Query, Time, TimerKey, Trace, Uuid,
-    View, ViewId, tag,
+    View, ViewId,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -261,10 +262,10 @@ impl ReliableMulticast {
         let Some(current) = cx.group().view.clone() else { return };
         let excluded = current.without(view);
         self.take_back(&view.members, cx);
-        if !tag::repairs_tails(local) {
+        if !capabilities::repairs_tails(local) {
             self.repair.frozen.retain(|_, f| f.cut.is_none() || cx.now.since(f.since) < REMEMBERED);
         }
-        let takes_part = |m: &Uuid| *m == local || tag::share_tails(local, *m);
+        let takes_part = |m: &Uuid| *m == local || capabilities::share_tails(local, *m);
         let stay = view.members.iter().copied().filter(|m| current.contains(*m));
         let (ours, foreign): (Vec<Uuid>, Vec<Uuid>) = stay.partition(takes_part);
         let (survivors, parted): (Vec<Uuid>, Vec<Uuid>) =
@@ -290,7 +291,7 @@ impl ReliableMulticast {
         });
         for m in run.excluded.iter().chain(run.apart()) {
             if let Some(sender) = self.senders.remove(m) {
-                if !tag::repairs_tails(local) {
+                if !capabilities::repairs_tails(local) {
                     cx.trace(|| {
                         let Holding { delivered, ahead, .. } = sender.window.holding(*m, None);
                         let ahead = ahead.iter().collect();
@@ -347,7 +348,8 @@ impl ReliableMulticast {
             let window = &mut frozen.sender.window;
             // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
             let ordered = matches!(cx.ask_above(&Query::Sequencer), Some(Answer::Members(m)) if m.contains(of));
-            let (own, repairs) = (window.holding(*of, None), tag::repairs_tails(cx.local()));
+            let (own, repairs) =
+                (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
             let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
             if !cut.certain || (ordered && run.foreign) || differs {
                 match run.apart().contains(of) {
@@ -374,8 +376,8 @@ impl ReliableMulticast {
         }
         if !unknown.is_empty() {
             self.repair.counters.unknown += 1;
-            cx.trace(|| Trace::TailUnknown { of: unknown.clone() });
-            cx.tell(AppEvent::TailUnknown { of: unknown });
+            cx.trace(|| Trace::FlushIncomplete { of: unknown.clone() });
+            cx.notify_app(AppEvent::FlushIncomplete { of: unknown });
         }
         self.repair.holds_for(run.view.id);
         self.answer_those_who_wait(run.view.id, cx);

@@ -6,8 +6,8 @@ use super::ranges::{Ranges, after};
 use crate::protocols::reliable::window::MAX_AHEAD;
 use crate::wire::header::{StableHeader, StableKind};
 use crate::wire::{
-    self, Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader,
-    StablePayloadKind, Writer,
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader,
+    StablePayloadKind, Writer, {self},
 };
 use crate::{Message, Uuid, ViewId};
 use alloc::vec::Vec;

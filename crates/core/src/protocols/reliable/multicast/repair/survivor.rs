@@ -1,15 +1,20 @@
 //! The part of every survivor: it reports to the decider until it hears the decision, gives what it
 //! is asked for, and tells those who come late.
 
-use super::super::super::parking::Parking;
+use super::super::super::payload_arena::PayloadArena;
 use super::super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::super::window::Taken;
 use super::super::{ReliableMulticast, receive, serve};
-use super::decision::{self, Heard};
-use super::payload::{self, Arrived, Commit, Cut, Holding, Report};
+use super::decision::{
+    Heard, {self},
+};
+use super::payload::{
+    Arrived, Commit, Cut, Holding, Report, {self},
+};
 use super::{REPEAT, Step};
+use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
-use crate::{Batch, Cx, DropReason, Uuid, ViewId, tag};
+use crate::{Batch, Cx, DropReason, Uuid, ViewId};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -29,7 +34,8 @@ impl ReliableMulticast {
             if !payload::is_ours(m) {
                 return true;
             }
-            let is_party = self.repair.is_party(src, cx) && tag::share_tails(cx.local(), src);
+            let is_party =
+                self.repair.is_party(src, cx) && capabilities::share_tails(cx.local(), src);
             match payload::read(m) {
                 Some(Arrived::Boundary(view, b)) => self.receive_boundary(src, view, b, cx),
                 _ if !is_party => cx.drop_from_peer(DropReason::NotAMember, Some(src)),
@@ -130,7 +136,7 @@ impl ReliableMulticast {
         if cuts.len() < undecided.len() {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         }
-        if !tag::repairs_tails(cx.local()) {
+        if !capabilities::repairs_tails(cx.local()) {
             return self.settle(&commit.cuts, cx);
         }
         let lacks = cuts.iter().find_map(|(own, cut)| Some((own.of, own.lacking(cut).next()?)));
@@ -164,7 +170,7 @@ impl ReliableMulticast {
     pub(in super::super) fn receive_frozen(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
         let src = batch.src;
         let (now, id) = (cx.now, self.settings.id);
-        let parking: &mut Parking = &mut self.parking;
+        let parking: &mut PayloadArena = &mut self.parking;
         let Some(frozen) = self.repair.frozen.get_mut(&src).filter(|f| f.cut.is_none()) else {
             return;
         };

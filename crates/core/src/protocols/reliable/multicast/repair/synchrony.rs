@@ -164,7 +164,7 @@ impl ReliableMulticast {
         #[cfg(feature = "mutants")]
         let guessed = |m: &Uuid| {
             let window = self.senders.get(m).map(|s| &s.window);
-            let wrong = cx.mutant(crate::mutants::Mutant::SurvivorsNotAsked);
+            let wrong = cx.mutant(crate::stack::mutants::Mutant::SurvivorsNotAsked);
             window.filter(|_| wrong).map(super::super::Window::delivered)
         };
         #[cfg(not(feature = "mutants"))]

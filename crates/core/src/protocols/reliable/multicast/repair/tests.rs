@@ -4,7 +4,7 @@ use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
 use super::ranges::Ranges;
 use super::*;
 use crate::protocols::reliable::Nakack2Config;
-use crate::testkit::{Probe, Solo};
+use crate::testing::solo::{Probe, Solo};
 use crate::wire::header::NakAckHeader;
 use crate::wire::{Body, Decode, Encode, Header, ProtId};
 use crate::{Answer, Message, Protocol, Query};
@@ -78,7 +78,7 @@ fn a_report_of_stability_in_the_way_of_jgroups_is_none_of_ours() {
 
 /// A member that takes part, by number.
 fn survivor(n: u64) -> Uuid {
-    tag::tagged(n << 32, n, tag::TAIL_REPAIR)
+    capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
 }
 
 fn view(n: u64, creator: u64, members: &[u64]) -> Arc<View> {
@@ -200,7 +200,7 @@ fn who_is_left_alone_by_the_replacing_view_asks_nobody_about_the_tail_later() {
 
 #[test]
 fn a_merge_boundary_is_encoded_as_documented_and_malformed_ones_are_rejected() {
-    let view = crate::testkit::view(7, &[1, 2]);
+    let view = crate::testing::solo::view(7, &[1, 2]);
     for is_request in [false, true] {
         let boundary = Boundary { last: 258, is_request };
         let mut m = crate::Message::from(payload::boundary(view.members[1], view.id, boundary));

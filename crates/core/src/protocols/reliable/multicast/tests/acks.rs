@@ -1,10 +1,10 @@
 //! NAKACK4: acknowledgements empty the sender's window and make it wait (S0-1, S0-16, S0-20).
 
 use super::*;
-use crate::event::Room;
-use crate::protocols::suspensions::Suspension;
-use crate::testkit_cluster::tagged;
-use crate::{Command, Consumed, OpId, SendRefusal, SendResult};
+use crate::stack::event::SendCapacity;
+use crate::testing::cluster::tagged;
+use crate::types::suspensions::Suspension;
+use crate::{Command, Consumed, OpId, OpResult, SendRefusal};
 
 fn config() -> Nakack4Config {
     Nakack4Config { capacity: 8, ack_threshold: 2, use_mcast_xmit: false, ..Default::default() }
@@ -82,9 +82,9 @@ fn sender(n: i64) -> Solo {
     a
 }
 
-fn room(s: &Solo) -> Room {
-    match s.ask(&Query::Room { dest: None, oob: false, bytes: 1 }) {
-        Some(Answer::Room(r)) => r,
+fn room(s: &Solo) -> SendCapacity {
+    match s.ask(&Query::SendCapacity { dest: None, oob: false, bytes: 1 }) {
+        Some(Answer::SendCapacity(r)) => r,
         other => panic!("{other:?}"),
     }
 }
@@ -250,7 +250,7 @@ fn a_message_that_must_not_wait_is_refused_with_the_reason() {
     a.send(m, Some(OpId(99)));
     let told = a.told();
     let refusal = SendRefusal::WouldBlock { by: [id(2)].into() };
-    let expected = SendResult::Refused(refusal);
+    let expected = OpResult::Refused(refusal);
     let is_it = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(99), result } if *result == expected);
     assert!(told.iter().any(is_it), "{told:?}");
 }
@@ -262,7 +262,7 @@ fn a_waiting_message_can_be_taken_back() {
     a.event_down(Event::Withdraw { op: OpId(9), cause: crate::Withdrawal::Expired });
     let told = a.told();
     let not_sent = |ev: &AppEvent| {
-        matches!(ev, AppEvent::Resolved { op: OpId(9), result: SendResult::Refused(SendRefusal::NotSent { by }) }
+        matches!(ev, AppEvent::Resolved { op: OpId(9), result: OpResult::Refused(SendRefusal::NotSent { by }) }
             if by[..] == [id(2)])
     };
     assert!(told.iter().any(not_sent), "{told:?}");
@@ -381,7 +381,7 @@ fn members_that_count_bytes_bound_them_too() {
     let mut a = Solo::topped(
         1,
         tagged(1),
-        [layer, Box::new(crate::protocols::entry::Entry::new(Default::default()))].into(),
+        [layer, Box::new(crate::protocols::admission::Admission::new(Default::default()))].into(),
     );
     let both = crate::View::new(1, tagged(1), [tagged(1), tagged(2)]);
     a.install(alloc::sync::Arc::new(both));

@@ -41,11 +41,11 @@ fn a_lost_last_message_and_two_lost_announcements_are_repaired_within_three_roun
 
 /// Like [`group`], but of rgroups members, which can be asked what they have.
 fn tagged_group(n: u64) -> Vec<Solo> {
-    let ids: Vec<Uuid> = (1..=n).map(crate::testkit_cluster::tagged).collect();
+    let ids: Vec<Uuid> = (1..=n).map(crate::testing::cluster::tagged).collect();
     let view = alloc::sync::Arc::new(crate::View::new(1, ids[0], ids.clone()));
     let member = |(seed, local): (u64, &Uuid)| {
         let layer: Box<dyn Protocol> = Box::new(ReliableMulticast::new(tcp()));
-        let probe = Box::new(crate::testkit::Probe(Default::default()));
+        let probe = Box::new(crate::testing::solo::Probe(Default::default()));
         let mut s = Solo::topped(seed, *local, [layer, probe].into());
         s.install(view.clone());
         s.event_down(Event::BecomeServer);

@@ -83,7 +83,7 @@ fn a_window_may_be_told_to_keep_nothing() {
 #[test]
 fn the_mutant_purges_what_is_not_stable() {
     let mut a = member(1, &[1, 2], tcp());
-    a.stack.enable_mutant(crate::mutants::Mutant::WindowPurgedTooEarly);
+    a.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     a.send(text("x"), None);
     a.event_down(Event::Stable(pairs(&[(1, 0, 1), (2, 0, 0)])));
     assert_eq!(windows(&a, 1).messages, 0);

@@ -1,8 +1,8 @@
 //! UNICAST4: the window to each member is bounded, and what was consumed is acknowledged (S0-1).
 
 use super::*;
-use crate::event::Room;
-use crate::{AppEvent, Command, OpId, SendRefusal, SendResult};
+use crate::stack::event::SendCapacity;
+use crate::{AppEvent, Command, OpId, OpResult, SendRefusal};
 
 fn config() -> Unicast4Config {
     Unicast4Config { capacity: 4, ack_threshold: 2, ..Default::default() }
@@ -107,8 +107,8 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
     let mut a = sender(6);
     a.send(text(3, "other"), None);
     assert_eq!(seqnos(&a.sent()), [1, 2, 3, 4, 1]);
-    let room = match a.ask(&Query::Room { dest: Some(id(2)), oob: false, bytes: 1 }) {
-        Some(Answer::Room(r)) => r,
+    let room = match a.ask(&Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1 }) {
+        Some(Answer::SendCapacity(r)) => r,
         other => panic!("{other:?}"),
     };
     assert_eq!((room.immediate, room.limited_by), (false, [id(2)].into()));
@@ -123,8 +123,8 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
 #[test]
 fn a_window_with_room_says_so() {
     let a = sender(0);
-    let Some(Answer::Room(Room { immediate, line_open, .. })) =
-        a.ask(&Query::Room { dest: Some(id(2)), oob: false, bytes: 1 })
+    let Some(Answer::SendCapacity(SendCapacity { immediate, line_open, .. })) =
+        a.ask(&Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1 })
     else {
         panic!("it answers");
     };
@@ -143,7 +143,7 @@ fn after_a_second_a_waiting_sender_hears_who_it_waits_for() {
 fn what_waits_for_a_member_that_leaves_is_refused() {
     let mut a = sender(5);
     a.install(view(2, &[1, 3]));
-    let refused = SendResult::Refused(SendRefusal::NotMember(id(2)));
+    let refused = OpResult::Refused(SendRefusal::NotMember(id(2)));
     let is_it = |ev: &AppEvent| matches!(ev, AppEvent::Resolved { op: OpId(5), result } if *result == refused);
     assert!(a.told().iter().any(is_it));
 }

@@ -1,0 +1,278 @@
+//! `sim`: clusters from one seed.
+
+mod checked;
+mod covered;
+mod replay;
+mod scale;
+mod small;
+
+use crate::args::{SimAction, SimArgs, SimShape};
+use crate::failure::Failure;
+use crate::output;
+use rgroups_sim::explore::{
+    Found, Limits, Situation, Victim, {self},
+};
+use rgroups_sim::script;
+use rgroups_sim::swarm::{
+    Feature, Generator, Outcome, Profile, Selection, Tasks, {self},
+};
+use serde_json::json;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// Progress is told each time so many seeds are done.
+const TELL_EVERY: u64 = 100;
+
+/// Runs the command. Exit code 6: a check found something.
+pub(crate) fn run(a: &SimArgs, json: bool) -> Result<u8, Failure> {
+    match &a.action {
+        SimAction::Run { seeds, first, shape, threads, coverage, floors } => {
+            let threads = threads.unwrap_or_else(processors).max(1);
+            run_seeds(
+                *first,
+                *seeds,
+                &generator(shape)?,
+                threads,
+                *coverage,
+                floors.as_deref(),
+                json,
+            )
+        }
+        SimAction::Replay { source, save, shape, hash, only, quiet } => {
+            let part = Selection { only: only.clone(), quiet: *quiet };
+            replay::run(source, &generator(shape)?, &part, save.as_deref(), *hash, json)
+        }
+        SimAction::Shrink { seed, shape, within } => {
+            small::shrink(*seed, &generator(shape)?.task(*seed), *within, json)
+        }
+        SimAction::Scale { members, transport, kinds } => {
+            let medium = transport.parse().map_err(Failure::usage)?;
+            if members.iter().any(|n| !(3..=5_000).contains(n)) {
+                return Err(Failure::usage("--members: 3 to 5000"));
+            }
+            Ok(scale::run(members, medium, *kinds, json))
+        }
+        SimAction::Explore { situation, losses, crashes, late, at_most, gone } => {
+            if situation != "tail-repair" {
+                return Err(Failure::usage(format!(
+                    "no situation {situation:?}; there is tail-repair"
+                )));
+            }
+            let (losses, crashes, late) = (*losses, *crashes, *late);
+            let limits = Limits { losses, crashes, late, at_most: *at_most };
+            explore(&cases(gone.as_deref())?, &limits, json)
+        }
+        SimAction::Script { file } => run_script(file, json),
+    }
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// The generator that the options describe.
+fn generator(shape: &SimShape) -> Result<Generator, Failure> {
+    fn parsed<T>(
+        option: Option<&String>,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, Failure> {
+        option.map(|text| parse(text)).transpose().map_err(Failure::usage)
+    }
+    if shape.members.is_some_and(|n| !(1..=100).contains(&n)) {
+        return Err(Failure::usage("--members: 1 to 100"));
+    }
+    let features = [
+        (Feature::Sends, shape.sends.or((shape.profile == "sends").then_some(true))),
+        (Feature::Primary, shape.primary),
+        (Feature::Vsync, shape.vsync),
+        (Feature::Order, shape.order),
+        (Feature::Calls, shape.calls),
+        (Feature::Counters, shape.counters),
+        (Feature::States, shape.states),
+        (Feature::Locks, shape.locks),
+        (Feature::Maps, shape.maps),
+        (Feature::Rows, shape.rows),
+        (Feature::Flags, shape.flags),
+        (Feature::Payloads, shape.payloads),
+        (Feature::Cascades, shape.cascades),
+    ];
+    let generator = Generator {
+        profiles: match shape.profile.as_str() {
+            "all" => Vec::new(),
+            names => Profile::listed(names).map_err(Failure::usage)?,
+        },
+        members: shape.members,
+        stack: parsed(shape.stack.as_ref(), str::parse)?,
+        transport: parsed(shape.transport.as_ref(), str::parse)?,
+        features: features.into_iter().filter_map(|(f, on)| Some((f, on?))).collect(),
+        uniform: shape.uniform,
+        policy: parsed(shape.policy.as_ref(), swarm::attribute)?,
+        minority: parsed(shape.minority.as_ref(), swarm::attribute)?,
+        #[cfg(feature = "mutants")]
+        mutant: shape.mutant.clone(),
+        #[cfg(not(feature = "mutants"))]
+        mutant: None,
+    };
+    generator.validate().map_err(Failure::usage)?;
+    Ok(generator)
+}
+
+fn run_seeds(
+    first: u64,
+    n: u64,
+    tasks: &Generator,
+    threads: usize,
+    coverage: bool,
+    floors: Option<&Path>,
+    json: bool,
+) -> Result<u8, Failure> {
+    let floors = floors.map(checked::floors).transpose()?;
+    let began = Instant::now();
+    let done = AtomicU64::new(0);
+    let summary = swarm::run(first..first + n, tasks, threads, &|outcome| {
+        report(outcome, &tasks.task(outcome.seed).replay_command(outcome.seed), json);
+        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        if done.is_multiple_of(TELL_EVERY) && done < n {
+            let seconds = began.elapsed().as_secs_f64();
+            let left = seconds / done as f64 * (n - done) as f64;
+            anstream::eprintln!("{done} of {n} seeds, {seconds:.0} s, about {left:.0} s to go");
+        }
+        true
+    });
+    let (failed, seconds) = (summary.failures.len(), began.elapsed().as_secs_f64());
+    let t = &summary.total;
+    if json {
+        output::object(
+            "summary",
+            json!({
+                "seeds": summary.seeds, "failed": failed, "seconds": seconds,
+                "messages": t.messages, "deliveries": t.deliveries, "views": t.views,
+                "simulated_seconds": t.time.as_secs_f64(),
+            }),
+        );
+    } else {
+        output::line(&format!(
+            "{} seeds, {failed} failed; {} messages, {} deliveries, {} views, {:.0} s simulated \
+             in {seconds:.1} s",
+            summary.seeds,
+            t.messages,
+            t.deliveries,
+            t.views,
+            t.time.as_secs_f64()
+        ));
+    }
+    let reached = checked::report(&summary.tally, floors.as_ref(), json);
+    covered::report(&summary.coverage, coverage, json);
+    Ok(if failed == 0 && reached { 0 } else { 6 })
+}
+
+/// A failing seed: what it violates, and the command that repeats it.
+fn report(outcome: &Outcome, replay: &str, json: bool) {
+    if outcome.violations.is_empty() {
+        return;
+    }
+    let violations: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
+    if json {
+        let o = json!({"seed": outcome.seed, "violations": violations, "replay": replay});
+        output::object("failure", o);
+    } else {
+        for v in violations {
+            output::line(&format!("seed {}: {v}", outcome.seed));
+        }
+        output::line(&format!("  {replay}"));
+        if let Some(options) = replay.strip_prefix(&format!("rgroups sim replay {} ", outcome.seed))
+        {
+            output::line(&format!("  rgroups sim shrink {} {options}", outcome.seed));
+        }
+    }
+}
+
+/// Who is gone in the cases that are explored, with their names.
+fn cases(gone: Option<&str>) -> Result<Vec<(Victim, &'static str)>, Failure> {
+    let all = [(Victim::Member, "member"), (Victim::Coordinator, "coordinator")];
+    let cases: Vec<_> = all.into_iter().filter(|(_, n)| gone.is_none_or(|g| g == *n)).collect();
+    match cases.is_empty() {
+        true => Err(Failure::usage("--gone: member or coordinator")),
+        false => Ok(cases),
+    }
+}
+
+/// How often the state of an exploration is told.
+const TELL_AFTER: Duration = Duration::from_secs(5);
+
+fn explore(cases: &[(Victim, &str)], limits: &Limits, json: bool) -> Result<u8, Failure> {
+    let mut sound = true;
+    for (victim, name) in cases {
+        let began = Instant::now();
+        let mut told = began;
+        let found = explore::explore(&Situation::new(*victim), limits, &mut |f: &Found| {
+            if told.elapsed() >= TELL_AFTER {
+                told = Instant::now();
+                let seconds = began.elapsed().as_secs_f64();
+                anstream::eprintln!(
+                    "a {name} is gone: {} states, {} runs, the longest of {} choices, {} open, \
+                     {} states of nodes, {seconds:.0} s",
+                    f.states,
+                    f.runs,
+                    f.longest,
+                    f.open,
+                    f.node_states,
+                );
+            }
+        });
+        sound &= found.broken == 0;
+        for f in &found.findings {
+            for v in &f.violations {
+                output::line(&format!("{name}: {v}"));
+            }
+            f.story.iter().for_each(|step| output::line(&format!("  {step}")));
+        }
+        report_explored(name, &found, began.elapsed().as_secs_f64(), json);
+    }
+    Ok(if sound { 0 } else { 6 })
+}
+
+fn report_explored(name: &str, found: &Found, seconds: f64, json: bool) {
+    if json {
+        return output::object(
+            "explored",
+            json!({
+                "gone": name, "states": found.states, "runs": found.runs,
+                "unknown": found.unknown, "broken": found.broken, "outcomes": found.outcomes,
+                "steps": found.steps, "longest": found.longest, "node_states": found.node_states,
+                "node_steps": found.node_steps, "complete": found.complete, "seconds": seconds,
+            }),
+        );
+    }
+    output::line(&format!(
+        "a {name} is gone: {} states, {} steps between them, {} runs to an end ({} of them without \
+         certainty, {} broken) with {} outcomes, the longest of {} choices; {} in {seconds:.0} s",
+        found.states,
+        found.steps,
+        found.runs,
+        found.unknown,
+        found.broken,
+        found.outcomes,
+        found.longest,
+        if found.complete { "nothing left" } else { "NOT complete" },
+    ));
+}
+
+fn run_script(file: &Path, json: bool) -> Result<u8, Failure> {
+    let ran = script::run_file(file, false)
+        .map_err(|e| Failure::run(format!("cannot read {}: {e}", file.display())))?;
+    let failures: Vec<String> =
+        ran.failures.iter().map(|f| format!("{}:{}: {}", file.display(), f.line, f.text)).collect();
+    if json {
+        output::object("script", json!({"failures": failures, "transcript": ran.transcript}));
+    } else {
+        for l in &ran.transcript {
+            output::line(l);
+        }
+        for f in &failures {
+            anstream::eprintln!("{f}");
+        }
+    }
+    Ok(if failures.is_empty() { 0 } else { 6 })
+}

@@ -1,0 +1,349 @@
+//! `send` reports success only for data that every addressed `recv` has written out.
+
+#![allow(clippy::unwrap_used, reason = "helper functions of tests")]
+
+use crate::common;
+
+use common::{Ended, Net, PATIENCE, Proc, names};
+use serde_json::Value;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// Excludes a stopped member, and merges it back, within seconds.
+const FAST: [&str; 4] = [
+    "-DFD_ALL3.timeout=5s",
+    "-DFD_ALL3.interval=500ms",
+    "-DMERGE3.min_interval=500ms",
+    "-DMERGE3.max_interval=1500ms",
+];
+
+/// A file that is removed when dropped.
+struct TempFile(PathBuf);
+
+impl TempFile {
+    fn new(name: &str) -> Self {
+        Self(std::env::temp_dir().join(format!("rgroups-{}-{name}", std::process::id())))
+    }
+
+    fn path(&self) -> &str {
+        self.0.to_str().unwrap()
+    }
+
+    fn read(&self) -> Vec<u8> {
+        std::fs::read(&self.0).unwrap()
+    }
+}
+
+impl Drop for TempFile {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// A `recv` named C with a standard output of the test's choice. Killed when dropped.
+struct Redirected(Child);
+
+impl Redirected {
+    fn recv(net: &Net, stdout: impl Into<Stdio>) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+        command.args(["recv", "demo", "-n", "C"]).args(net.options());
+        Self(command.stdout(stdout).stderr(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Returns the exit code and the standard error.
+    fn end(&mut self) -> (Option<i32>, String) {
+        let deadline = Instant::now() + PATIENCE;
+        while self.0.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < deadline, "recv is still running");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let stderr = std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap();
+        (self.0.wait().unwrap().code(), stderr)
+    }
+}
+
+impl Drop for Redirected {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn wait_for_size(member: &mut Proc, size: usize) {
+    member.find(PATIENCE, |v| v["type"] == "view" && names(v).len() == size);
+}
+
+/// Starts a `recv` and waits until its view has `size` members.
+fn recv(net: &Net, name: &str, size: usize, args: &[&str]) -> Proc {
+    let mut member = net.start("recv", name, args);
+    wait_for_size(&mut member, size);
+    member
+}
+
+fn next_message(member: &mut Proc) -> Value {
+    member.find(PATIENCE, |v| v["type"] == "message").1
+}
+
+fn finish(mut sender: Proc) -> Ended {
+    sender.close_input();
+    sender.end(PATIENCE)
+}
+
+fn status_of(sender: &Ended, name: &str) -> Value {
+    let summary = sender.object("summary");
+    let mut recipients = summary["recipients"].as_array().into_iter().flatten();
+    recipients.find(|r| r["name"] == name).map_or(Value::Null, |r| r["status"].clone())
+}
+
+#[track_caller]
+fn assert_not_confirmed_by(sender: &Ended, name: &str, statuses: &[&str]) {
+    assert_eq!(sender.code, Some(5), "{sender:?}");
+    assert_eq!(sender.object("summary")["confirmed"], false);
+    assert!(statuses.iter().any(|status| status_of(sender, name) == *status), "{sender:?}");
+    assert!(sender.stderr.contains(&format!("error: {name} (")), "{sender:?}");
+}
+
+#[test]
+fn a_receiver_that_is_excluded_during_the_transfer_is_named() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut c = recv(&net, "C", 2, &[]);
+    let mut a = net.start("send", "A", &["--members", "3"]);
+    a.write("first");
+    next_message(&mut c);
+    next_message(&mut b);
+    c.kill();
+    b.view(PATIENCE, &["B", "A"]);
+    a.write("second");
+    let a = finish(a);
+    assert_not_confirmed_by(&a, "C", &["left"]);
+    assert_eq!(status_of(&a, "B"), "confirmed");
+}
+
+#[test]
+fn a_receiver_that_misses_messages_and_merges_back_is_named() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &FAST);
+    let mut c = recv(&net, "C", 2, &FAST);
+    let mut a = net.start("send", "A", &[&["--members", "3"], &FAST[..]].concat());
+    a.write("first");
+    next_message(&mut c);
+    next_message(&mut b);
+    c.signal("STOP");
+    b.view(PATIENCE, &["B", "A"]);
+    a.write("second");
+    next_message(&mut b);
+    c.signal("CONT");
+    wait_for_size(&mut b, 3);
+    a.write("third");
+    assert_not_confirmed_by(&finish(a), "C", &["left"]);
+}
+
+#[test]
+fn a_unicast_whose_target_has_left_is_not_a_success() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut c = recv(&net, "C", 2, &[]);
+    let mut a = net.start("send", "A", &["--members", "3", "--to", "C"]);
+    a.write("first");
+    next_message(&mut c);
+    c.kill();
+    b.view(PATIENCE, &["B", "A"]);
+    a.write("second");
+    assert_not_confirmed_by(&finish(a), "C", &["left"]);
+}
+
+#[test]
+fn a_receiver_that_leaves_with_everything_is_no_failure() {
+    let net = Net::udp();
+    let b = recv(&net, "B", 1, &["--count", "2"]);
+    let mut a = net.start("send", "A", &["--members", "2"]);
+    a.write("one\ntwo");
+    assert_eq!(b.end(PATIENCE).code, Some(0));
+    let a = finish(a);
+    assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
+}
+
+#[test]
+fn messages_beyond_the_count_are_not_confirmed() {
+    let net = Net::udp();
+    let b = recv(&net, "B", 1, &["--count", "2"]);
+    let a = net.start("send", "A", &["--members", "2", "--count", "3"]).end(PATIENCE);
+    assert_eq!(b.end(PATIENCE).object("summary")["messages"], 2);
+    assert_not_confirmed_by(&a, "B", &["failed", "left"]);
+}
+
+#[test]
+fn another_sender_is_no_failure_for_a_multicast_but_is_for_a_unicast() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut first = net.start("send", "A1", &["--members", "2"]);
+    first.write("from A1");
+    next_message(&mut b);
+
+    let unicast = net.start("send", "U", &["--to", "A1", "--", "x"]).end(PATIENCE);
+    assert_not_confirmed_by(&unicast, "A1", &["not_receiving"]);
+
+    let mut second = net.start("send", "A2", &["--members", "3"]);
+    second.write("from A2");
+    next_message(&mut b);
+    let first = finish(first);
+    assert_eq!(first.code, Some(0), "{first:?}");
+    second.write("after A1 has left");
+    let second = finish(second);
+    assert_eq!((second.code, status_of(&second, "A1")), (Some(0), "not_receiving".into()));
+    assert_eq!(second.object("summary")["others"], 1);
+}
+
+#[test]
+fn commands_that_discard_messages_do_not_confirm_them() {
+    let file = TempFile::new("served-state");
+    std::fs::write(&file.0, "state").unwrap();
+    let commands: [(&[&str], &[&str]); 3] = [
+        (&["view"], &["--follow"]),
+        (&["serve"], &["echo", "--", "true"]),
+        (&["state", "put"], &[file.path()]),
+    ];
+    for (command, args) in commands {
+        let net = Net::udp();
+        let mut member = net.start_words(command, "B", args);
+        wait_for_size(&mut member, 1);
+        let sender = net.start("send", "A", &["--to", "B", "--", "x"]).end(PATIENCE);
+        assert_not_confirmed_by(&sender, "B", &["not_receiving"]);
+    }
+}
+
+#[test]
+fn senders_that_come_and_go_do_not_fail_each_other() {
+    let net = Net::udp();
+    let _b = recv(&net, "B", 1, &["--summary"]);
+    let send_repeatedly = || {
+        for _ in 0..10 {
+            let a = net.start("send", "A", &["--count", "100"]).end(PATIENCE);
+            assert_eq!((a.code, status_of(&a, "B")), (Some(0), "confirmed".into()), "{a:?}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(send_repeatedly);
+        }
+    });
+}
+
+#[test]
+fn confirmed_data_is_in_the_file_even_if_the_receiver_is_killed() {
+    let (net, file) = (Net::udp(), TempFile::new("confirmed"));
+    let mut b = recv(&net, "B", 1, &["--out", file.path()]);
+    let a = net.start("send", "A", &["--members", "2", "--count", "50", "--size", "100"]);
+    assert_eq!(a.end(PATIENCE).code, Some(0));
+    b.kill();
+    assert_eq!(file.read().len(), 5000);
+}
+
+#[test]
+fn empty_lines_are_messages() {
+    let net = Net::udp();
+    let b = recv(&net, "B", 1, &["--count", "5", "--for", "20s"]);
+    let mut a = net.start("send", "A", &["--members", "2"]);
+    a.write("one\n\ntwo\n\nthree");
+    assert_eq!(finish(a).code, Some(0));
+    let objects = b.end(PATIENCE).objects();
+    let texts: Vec<&str> = objects.iter().filter_map(|v| v["text"].as_str()).collect();
+    assert_eq!(texts, ["one", "", "two", "", "three"]);
+}
+
+#[test]
+fn any_bytes_pass_unchanged() {
+    const INPUT: &[u8] = b"\xff\x00\xfe\ndos\r\n\n\x1b[31m\n";
+    let (net, input, output) = (Net::udp(), TempFile::new("input"), TempFile::new("output"));
+    File::create(&input.0).unwrap().write_all(INPUT).unwrap();
+    let mut b = recv(&net, "B", 1, &[]);
+    let _c = recv(&net, "C", 2, &["--raw", "--out", output.path()]);
+    let mut a = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    a.args(["send", "demo", "--members", "3", "--confirm", "30s"]).args(net.options());
+    let a = a.stdin(File::open(&input.0).unwrap()).output().unwrap();
+    assert!(a.status.success(), "{a:?}");
+    assert_eq!(output.read(), INPUT);
+    assert_eq!(next_message(&mut b)["hex"], "ff00fe");
+}
+
+#[test]
+fn a_shared_name_is_rejected_by_every_command_and_an_address_selects_one_member() {
+    let (net, file) = (Net::udp(), TempFile::new("state"));
+    let _first = recv(&net, "worker", 1, &[]);
+    let mut second = recv(&net, "worker", 2, &[]);
+    let mut error = String::new();
+    for (command, args) in [
+        (&["send"][..], &["--to", "worker", "--", "x"][..]),
+        (&["request"], &["method", "--to", "worker"]),
+        (&["state", "get"], &[file.path(), "--from", "worker"]),
+    ] {
+        let ended = net.start_words(command, "A", args).end(PATIENCE);
+        assert_eq!(ended.code, Some(1), "{command:?}: {ended:?}");
+        error = ended.objects()[0]["error"]["message"].as_str().unwrap().to_owned();
+        assert!(error.starts_with("2 members are named \"worker\""), "{command:?}: {error}");
+    }
+    let address = error.rsplit(' ').next().unwrap();
+    let sent = net.start("send", "A", &["--to", address, "--", "for you"]).end(PATIENCE);
+    assert_eq!(sent.code, Some(0), "{sent:?}");
+    assert_eq!(next_message(&mut second)["text"], "for you");
+}
+
+#[test]
+fn a_receiver_whose_output_blocks_leaves_on_the_first_signal() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut c = Redirected::recv(&net, Stdio::piped());
+    wait_for_size(&mut b, 2);
+    // Far more than a pipe holds, but within the flow control credit.
+    let a = net.start("send", "A", &["--members", "3", "--count", "1000", "--size", "1000"]);
+    for _ in 0..1000 {
+        next_message(&mut b);
+    }
+    let pid = rustix::process::Pid::from_child(&c.0);
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    assert_eq!(c.end().0, Some(143));
+    assert_not_confirmed_by(&a.end(PATIENCE), "C", &["left", "failed"]);
+}
+
+#[test]
+fn a_closed_pipe_ends_the_receiver_quietly_and_confirms_nothing() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut c = Redirected::recv(&net, Stdio::piped());
+    drop(c.0.stdout.take());
+    wait_for_size(&mut b, 2);
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(PATIENCE);
+    assert_eq!(c.end().0, Some(0));
+    assert_not_confirmed_by(&a, "C", &["left"]);
+}
+
+#[cfg(target_os = "linux")]
+fn full_disk() -> File {
+    File::options().write(true).open("/dev/full").unwrap()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_write_error_fails_the_receiver_and_the_sender() {
+    let net = Net::udp();
+    let mut b = recv(&net, "B", 1, &[]);
+    let mut c = Redirected::recv(&net, full_disk());
+    wait_for_size(&mut b, 2);
+    let a = net.start("send", "A", &["--members", "3", "--", "x"]).end(PATIENCE);
+    let (code, stderr) = c.end();
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("cannot write to standard output"), "{stderr}");
+    assert_not_confirmed_by(&a, "C", &["left"]);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn other_commands_report_write_errors_too() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rgroups"));
+    let ended = command.arg("version").stdout(full_disk()).output().unwrap();
+    assert_eq!(ended.status.code(), Some(1));
+}

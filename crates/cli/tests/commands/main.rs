@@ -1,0 +1,28 @@
+//! Tests that run the `rgroups` command.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod forge;
+
+mod bench;
+mod chat;
+mod command_line;
+mod counter;
+mod counters;
+mod decode;
+mod doctor;
+mod end_to_end;
+mod flow_sockets;
+mod idle;
+mod joining;
+mod leader;
+mod lock;
+mod map;
+mod probe;
+mod request;
+mod state;
+mod state_size;
+mod terminal;
+mod transfer;
+mod up;
+mod warnings;

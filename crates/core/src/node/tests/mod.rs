@@ -1,0 +1,9 @@
+//! Tests of whole nodes, connected by in-memory sockets.
+
+mod runs;
+
+mod plan;
+
+mod mesh;
+
+mod limits;

@@ -1,0 +1,75 @@
+//! What a sequencer orders while a view waits leaves after that view, in which another member may order.
+//!
+//! It has been paid for, so it travels, and its receivers return the credit. But it is marked: a member that still
+//! has the view before would take it for the order. Its senders forward it to the next sequencer.
+
+use super::Sequencer;
+use super::delivering::origin;
+use super::ordering::view_number;
+use crate::types::capabilities;
+use crate::wire::header::{Sequencer2Header, SequencerKind};
+use crate::wire::{
+    Body, Header, ProtId, {self},
+};
+use crate::{Cx, View};
+
+/// The kind of header, beside those that SEQUENCER2 has.
+const VOID: u8 = 4;
+
+/// Marks a multicast that has waited for the installed view, if it is such a one.
+pub(crate) fn void_if_relieved(m: &mut wire::Message, cx: &Cx<'_>) {
+    let members = cx.group().members();
+    // An author that a merge brings back forwards the message again, unless its side has delivered it.
+    let reunited =
+        |author| cx.group().view.as_ref().is_some_and(|v| v.reunites(cx.local(), author));
+    if let Some((author, _)) = origin(cx.local(), m)
+        && (members.first() != Some(&cx.local()) || reunited(author))
+        && members.iter().all(|m| capabilities::is_rgroups(*m))
+    {
+        let header = Sequencer2Header { kind: VOID, seqno: 0, count: 0 };
+        m.headers.put(ProtId::SEQUENCER2, Header::Sequencer2(header));
+    }
+}
+
+pub(super) fn is_void(m: &wire::Message) -> bool {
+    matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h)) if h.kind == VOID)
+}
+
+/// Multicasts a void message that ends the term of this member, which `view` has relieved as the
+/// sequencer. Members that installed `view` first hold its last messages, because they cannot tell
+/// them from early messages of a later term.
+pub(super) fn announce_end_of_term(view: &View, cx: &mut Cx<'_>) {
+    if view.members.iter().all(|m| capabilities::is_rgroups(*m)) {
+        cx.send_down(end_of_term(view_number(view)));
+    }
+}
+
+fn end_of_term(view: i64) -> wire::Message {
+    let header = Sequencer2Header { kind: VOID, seqno: view, count: 0 };
+    wire::Message::multicast(Body::Empty)
+        .into_control()
+        .with_header(ProtId::SEQUENCER, Sequencer::header(SequencerKind::Bcast, 0, false))
+        .with_header(ProtId::SEQUENCER2, Header::Sequencer2(header))
+}
+
+/// Whether `m` says that its sender's term ended with `installed` or an earlier view.
+pub(super) fn ends_term(m: &wire::Message, installed: &View) -> bool {
+    matches!(m.headers.get(ProtId::SEQUENCER2), Some(Header::Sequencer2(h))
+        if h.kind == VOID && (1..=view_number(installed)).contains(&h.seqno))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Encode;
+
+    /// The vector of docs/wire-extensions.md.
+    #[test]
+    fn the_end_of_a_term_matches_the_documented_bytes() {
+        let m = end_of_term(9);
+        let Some(Header::Sequencer2(header)) = m.headers.get(ProtId::SEQUENCER2) else {
+            panic!("no SEQUENCER2 header");
+        };
+        assert_eq!(header.to_bytes()[..], [4, 1, 9, 0, 0]);
+    }
+}

@@ -1,0 +1,17 @@
+//! Values shared by all layers: views, digests, messages, time and capabilities.
+
+pub mod attributes;
+pub mod batch;
+pub mod bind_addr;
+pub mod capabilities;
+pub mod digest;
+pub mod foreign_traffic;
+pub mod group;
+pub mod message;
+pub mod message_run;
+pub mod rng;
+pub mod suspensions;
+pub mod suspicion;
+pub mod time;
+pub mod token;
+pub mod view;

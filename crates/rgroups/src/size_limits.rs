@@ -1,0 +1,50 @@
+//! Up to which size the stack never refuses a message. Only such are accepted before it has seen them.
+
+use crate::command_queue::QueueId;
+use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::stack::size;
+use rgroups_core::{Answer, Query, Stack};
+
+/// Payload bytes, by line.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SizeLimits {
+    free: u64,
+    multicast: u64,
+    unicast: u64,
+}
+
+impl SizeLimits {
+    /// What is not cut must fit a packet, and the credit of its line.
+    pub(crate) fn new(stack: &Stack, plan: &StackPlan, cluster: &str) -> Self {
+        let bytes = |query| match stack.ask(&query) {
+            Some(Answer::Bytes(n)) => n,
+            _ => size::LARGEST,
+        };
+        // The stack does not know its cluster yet.
+        let free = bytes(Query::MaxPayload).saturating_sub(cluster.len() as u64);
+        let (mut multicast, mut unicast) = (u64::MAX, u64::MAX);
+        for protocol in &plan.protocols {
+            match protocol {
+                ProtocolConfig::Mfc(c) => multicast = c.max_credits.0,
+                ProtocolConfig::Ufc(c) => unicast = c.max_credits.0,
+                // It stands above both.
+                ProtocolConfig::Sequencer(_) => {
+                    multicast = multicast.min(unicast).saturating_sub(size::WRAPPING);
+                }
+                _ => {}
+            }
+        }
+        let fragment = bytes(Query::FragmentSize);
+        let within = |credit: u64| if fragment <= credit { free } else { free.min(credit) };
+        Self { free, multicast: within(multicast), unicast: within(unicast) }
+    }
+
+    #[inline]
+    pub(crate) fn of(&self, line: QueueId) -> usize {
+        (match line {
+            QueueId::Free => self.free,
+            QueueId::Multicast => self.multicast,
+            QueueId::Unicast(_) => self.unicast,
+        }) as usize
+    }
+}

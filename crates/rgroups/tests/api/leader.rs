@@ -1,0 +1,97 @@
+//! Who leads, as applications see it.
+
+use crate::common;
+
+use common::{Kind, Member, PATIENCE, cluster, config, join};
+use rgroups::{Leader, Leaders, block_on};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+/// The next change, which must come.
+fn next(leaders: &mut Leaders) -> Option<Leader> {
+    let end = Instant::now() + PATIENCE * 2;
+    loop {
+        // A future that is dropped takes nothing with it.
+        let polled = pin!(leaders.next()).poll(&mut Context::from_waker(Waker::noop()));
+        match polled {
+            Poll::Ready(leader) => return leader,
+            Poll::Pending => assert!(Instant::now() < end, "no change"),
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn the_first_member_leads_and_the_next_one_when_it_is_gone() {
+    let mut members = cluster(&config(Kind::Tcp), 3);
+    let of = |m: &Member| m.ch.leader();
+    let (a, b) = (members[0].ch.address(), members[1].ch.address());
+    let mut leaders: Vec<Leaders> = members.iter().map(of).collect();
+    let first: Vec<Option<Leader>> = leaders.iter_mut().map(next).collect();
+    let other = Some(Leader::Other(a));
+    assert_eq!(first, [Some(Leader::Me), other, other]);
+
+    // C joins or leaves without a change of the leader: what comes next is the next leader.
+    let last = members.pop().expect("three");
+    block_on(last.ch.close()).expect("it leaves");
+    assert_eq!(next(&mut leaders[2]), None, "closed");
+    assert_eq!(leaders[2].latest(), Leader::Nobody);
+    let first = members.remove(0);
+    block_on(first.ch.close()).expect("it leaves");
+    assert_eq!(next(&mut leaders[1]), Some(Leader::Me));
+    assert_eq!(leaders[1].latest(), Leader::Me);
+    assert_eq!(members[0].ch.view().coordinator(), b);
+}
+
+#[test]
+fn in_a_group_that_is_split_only_the_primary_part_has_a_leader() {
+    let config = config(Kind::Tcp)
+        .insert_above("GMS", "PRIMARY")
+        .and_then(|c| c.set("PRIMARY", "quorum", "2"))
+        .and_then(|c| c.set("PRIMARY", "lease", "1s"))
+        .and_then(|c| c.set("FD_ALL3", "interval", "500ms"))
+        .and_then(|c| c.set("FD_ALL3", "timeout", "4s"))
+        .and_then(|c| c.set("MERGE3", "min_interval", "1s"))
+        .and_then(|c| c.set("MERGE3", "max_interval", "2s"))
+        .expect("valid");
+    let first = join(&config, "A");
+    let mut alone = first.ch.leader();
+    assert_eq!((next(&mut alone), alone.latest()), (Some(Leader::Nobody), Leader::Nobody));
+    let all: Vec<Member> =
+        std::iter::once(first).chain(["B", "C"].map(|n| join(&config, n))).collect();
+    let address = |i: usize| all[i].ch.address();
+    let await_leader = |i: usize, wanted: Leader| {
+        let mut leaders = all[i].ch.leader();
+        while next(&mut leaders) != Some(wanted) {}
+        assert_eq!(leaders.latest(), wanted);
+    };
+    await_leader(0, Leader::Me);
+    await_leader(2, Leader::Other(address(0)));
+
+    // The leader is cut off: it leads no more before somebody else does.
+    let physical = block_on(all[0].ch.inspect()).expect("it is open").physical;
+    let at = |i: usize| {
+        let found = physical.iter().find(|(a, _)| *a == address(i));
+        found.expect("known").1
+    };
+    all[0].ch.admin().block([at(1), at(2)]);
+    all[1].ch.admin().block([at(0)]);
+    all[2].ch.admin().block([at(0)]);
+    let mut of_second = all[1].ch.leader();
+    let end = Instant::now() + PATIENCE * 2;
+    while !of_second.latest().is_me() {
+        assert!(Instant::now() < end, "nobody leads: {:?}", of_second.latest());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(all[0].ch.leader().latest(), Leader::Nobody);
+    while next(&mut of_second) != Some(Leader::Me) {}
+    await_leader(2, Leader::Other(address(1)));
+
+    all.iter().for_each(|m| m.ch.admin().heal());
+    let merged = all[0].ch.leader();
+    while merged.latest() == Leader::Nobody {
+        assert!(Instant::now() < end + PATIENCE * 2, "they are one again");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}

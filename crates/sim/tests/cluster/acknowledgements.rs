@@ -1,0 +1,364 @@
+//! An acknowledgement or a flush covers every earlier reliable message, whichever path it took.
+
+use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::primary::PrimaryConfig;
+use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::stack::app::{
+    SyncEnd, SyncOutcome, {self},
+};
+use rgroups_core::wire::{
+    Body, Flags, {self},
+};
+use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel};
+use rgroups_sim::cluster::{Appetite, transport_addresses};
+use rgroups_sim::history::{EventKind, Fact, MessageId};
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+fn presets() -> [StackPlan; 4] {
+    let hosts = || transport_addresses(3);
+    [StackPlan::udp(), StackPlan::udp_new(), StackPlan::tcp(hosts()), StackPlan::tcp_new(hosts())]
+}
+
+fn ordered(plan: StackPlan, uniform: bool) -> StackPlan {
+    plan.insert_below("FRAG2", SequencerConfig { uniform, ..SequencerConfig::default() })
+}
+
+/// A, B and C; A is the coordinator and, with total order, the sequencer.
+fn group(seed: u64, plan: StackPlan) -> Cluster {
+    let mut c = Cluster::new(Settings::new(seed, plan));
+    for name in ["A", "B", "C"] {
+        c.start(name);
+        c.run_for(3 * SECOND);
+    }
+    c
+}
+
+fn multicast(oob: bool, size: usize) -> Outgoing {
+    Outgoing { oob, ..Outgoing::new(None, size) }
+}
+
+fn waited(message: Outgoing) -> Outgoing {
+    let sync = app::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+    Outgoing { sync: Some(sync), ..message }
+}
+
+fn flush(c: &mut Cluster, name: &str) -> MessageId {
+    let id = MessageId(2_000_000);
+    c.command(name, Command::Flush { op: OpId(u64::from(id.0)), timeout: None });
+    id
+}
+
+fn resolved(c: &Cluster, call: MessageId) -> Option<(usize, &OpResult)> {
+    c.history().facts.iter().enumerate().rev().find_map(|(at, fact)| match &fact.what {
+        EventKind::Resolved(m, result) if *m == call => Some((at, result)),
+        _ => None,
+    })
+}
+
+fn outcome(c: &Cluster, call: MessageId) -> Option<(usize, &SyncOutcome)> {
+    match resolved(c, call)? {
+        (at, OpResult::Synced(outcome)) => Some((at, outcome)),
+        (_, other) => panic!("{other:?}"),
+    }
+}
+
+fn consumed_at(c: &Cluster, name: &str, m: MessageId) -> Option<usize> {
+    let mut facts = c.history().facts_of(c.life(name).expect("running"));
+    facts.find(|(_, f)| matches!(f.what, EventKind::Taken(taken) if taken == m)).map(|(at, _)| at)
+}
+
+/// Runs until `call` completes, and checks that C had consumed all of `earlier` by then.
+#[track_caller]
+fn assert_covers(c: &mut Cluster, call: MessageId, earlier: &[MessageId], case: &str) {
+    assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()), "{case}: no outcome");
+    let (end, outcome) = outcome(c, call).expect("it has ended");
+    assert_eq!((outcome.end, outcome.acknowledged.len()), (SyncEnd::Complete, 3), "{case}");
+    let late = earlier.iter().filter(|m| consumed_at(c, "C", **m).is_none_or(|at| at > end));
+    assert_eq!(late.count(), 0, "{case}: messages that C had not consumed");
+}
+
+fn send_all(c: &mut Cluster, name: &str, count: usize, message: &Outgoing) -> Vec<MessageId> {
+    (0..count).map(|_| c.send(name, message).expect("running")).collect()
+}
+
+#[test]
+fn an_out_of_band_acknowledgement_covers_ordered_messages() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(1, ordered(plan, false));
+        c.cut("A", "C");
+        let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
+        let call = c.send("B", &waited(multicast(true, 100))).expect("running");
+        c.run_for(SECOND);
+        c.heal();
+        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+    }
+}
+
+#[test]
+fn an_ordered_acknowledgement_covers_out_of_band_messages() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(2, ordered(plan, false));
+        c.cut("B", "C");
+        let earlier = send_all(&mut c, "B", 5, &multicast(true, 100));
+        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        c.run_for(SECOND);
+        c.heal();
+        assert_covers(&mut c, call, &earlier, &format!("preset {i}"));
+    }
+}
+
+#[test]
+fn an_acknowledgement_covers_fragments_that_still_wait_for_credit() {
+    for oob_first in [false, true] {
+        let mut c = group(3, StackPlan::udp());
+        c.appetite("C", Appetite::Rate(2_000_000));
+        let earlier = send_all(&mut c, "B", 1, &multicast(oob_first, 12_000_000));
+        let call = c.send("B", &waited(multicast(!oob_first, 100))).expect("running");
+        assert_covers(&mut c, call, &earlier, &format!("oob first: {oob_first}"));
+    }
+}
+
+#[test]
+fn a_flush_covers_ordered_messages_that_a_slow_member_has_not_consumed() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        for (uniform, caller) in [(false, "B"), (false, "A"), (true, "B")] {
+            let mut c = group(4, ordered(plan.clone(), uniform));
+            c.appetite("C", Appetite::Rate(100_000));
+            let earlier = send_all(&mut c, "B", 50, &multicast(false, 1_000));
+            let call = flush(&mut c, caller);
+            assert_covers(&mut c, call, &earlier, &format!("preset {i}, {uniform}, {caller}"));
+        }
+    }
+}
+
+#[test]
+fn a_flush_covers_the_rest_of_a_fragmented_message() {
+    let mut c = group(5, StackPlan::udp());
+    let earlier = send_all(&mut c, "B", 1, &multicast(false, 12_000_000));
+    let call = flush(&mut c, "B");
+    assert_covers(&mut c, call, &earlier, "fragments");
+}
+
+#[test]
+fn acknowledgements_cover_mixed_traffic_under_loss() {
+    for seed in 0..15 {
+        let plan = presets().into_iter().nth(seed as usize % 2).expect("a UDP preset");
+        let mut c = group(seed, ordered(plan, seed % 3 == 0));
+        c.set_links(Link { loss: 0.15, ..Link::lan() });
+        c.appetite("C", Appetite::Rate(300_000));
+        let sender = if seed % 5 == 0 { "A" } else { "B" };
+        let (mut sent, mut calls) = (Vec::new(), Vec::new());
+        for n in 0..30 {
+            let message =
+                multicast((seed * 7 + n * n) % 3 == 0, [100, 900, 70_000][n as usize % 3]);
+            let waits = (seed + n) % 4 == 0;
+            let id = c.send(sender, &if waits { waited(message) } else { message });
+            sent.extend(id);
+            calls.extend(id.filter(|_| waits).map(|id| (id, sent.len())));
+            c.run_for(MS / 4);
+        }
+        for (call, count) in calls {
+            assert_covers(&mut c, call, &sent[..count], &format!("seed {seed}"));
+        }
+    }
+}
+
+#[test]
+fn a_last_multicast_is_delivered_within_two_seconds_of_the_end_of_an_outage() {
+    for (i, plan) in [StackPlan::udp(), StackPlan::udp_new()].into_iter().enumerate() {
+        for (outage, total_order) in [(2, false), (7, false), (20, false), (5, true)] {
+            let plan = if total_order { ordered(plan.clone(), false) } else { plan.clone() };
+            let mut c = group(6, plan);
+            c.cut("A", "C");
+            c.cut("B", "C");
+            let last = c.send("B", &multicast(false, 100)).expect("running");
+            c.run_for(outage * SECOND);
+            c.heal();
+            let delivered = c.run_until(2 * SECOND, |c| consumed_at(c, "C", last).is_some());
+            assert!(delivered, "preset {i}, outage of {outage} s, total order: {total_order}");
+        }
+    }
+}
+
+#[test]
+fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
+    const SIZE: usize = 50_000;
+    for (i, plan) in presets().into_iter().enumerate() {
+        for unicast in [false, true] {
+            let mut c = group(7, plan.clone());
+            let to = c.history().id(c.life("C").expect("running"));
+            c.freeze("C");
+            let payload = Body::bytes(vec![0; SIZE]);
+            for n in 0..1_000 {
+                let mut message = wire::Message::multicast(payload.clone());
+                message.dest = unicast.then(|| to.into());
+                let message = message.with_flags(Flags::NO_FC);
+                let op = Some(OpId(2_000_000 + n));
+                let send =
+                    app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
+                c.command("B", Command::Send(send));
+            }
+            c.run_for(2 * SECOND);
+            let facts = c.history().facts.iter();
+            let accepted =
+                facts.filter(|f| matches!(f.what, EventKind::Resolved(..))).count() * SIZE;
+            assert!(accepted <= 25_000_000, "preset {i}, unicast: {unicast}: {accepted} bytes");
+        }
+    }
+}
+
+#[test]
+fn a_flush_covers_unconsumed_messages_of_a_member_that_left() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(20, plan);
+        c.appetite("C", Appetite::Nothing);
+        let earlier = send_all(&mut c, "B", 5, &multicast(false, 100));
+        c.run_for(SECOND);
+        c.leave("B");
+        c.run_for(5 * SECOND);
+        let call = flush(&mut c, "A");
+        c.run_for(2 * SECOND);
+        assert!(outcome(&c, call).is_none(), "preset {i}: C has consumed nothing");
+        c.appetite("C", Appetite::Everything);
+        assert!(c.run_until(5 * SECOND, |c| outcome(c, call).is_some()), "preset {i}");
+        assert!(earlier.iter().all(|m| consumed_at(&c, "C", *m).is_some()));
+    }
+}
+
+#[test]
+fn a_flush_fails_at_a_member_that_lacks_messages_of_a_crashed_sender() {
+    // NAKACK2 repairs the tail from A's copies; NAKACK4 keeps none.
+    for (plan, failed) in [(StackPlan::udp(), 0), (StackPlan::udp_new(), 1)] {
+        let mut c = group(21, plan);
+        c.cut("B", "C");
+        let earlier = send_all(&mut c, "B", 3, &multicast(false, 100));
+        let call = flush(&mut c, "A");
+        c.run_for(500 * MS);
+        c.crash("B");
+        assert!(c.run_until(60 * SECOND, |c| outcome(c, call).is_some()));
+        assert_eq!(outcome(&c, call).expect("ended").1.failed.len(), failed);
+        assert_eq!(consumed_at(&c, "C", earlier[2]).is_none(), failed == 1);
+    }
+}
+
+#[test]
+fn close_waits_for_ordered_messages_to_arrive() {
+    for (i, plan) in presets().into_iter().enumerate() {
+        let mut c = group(22, ordered(plan, false));
+        let b = c.life("B").expect("running");
+        c.cut("A", "C");
+        let last = send_all(&mut c, "B", 3, &multicast(false, 100))[2];
+        c.leave("B");
+        assert!(c.run_until(15 * SECOND, |c| c.history().end_of(b).is_some()), "preset {i}");
+        let reported = |(_, f): (usize, &Fact)| matches!(f.what, EventKind::Undelivered(_));
+        let reported = c.history().facts_of(b).any(reported);
+        assert_eq!(reported, consumed_at(&c, "C", last).is_none(), "preset {i}");
+    }
+}
+
+#[test]
+fn a_member_that_must_leave_a_minority_reports_its_queued_messages() {
+    for queued in [false, true] {
+        let plan = StackPlan::udp()
+            .with("MFC", "max_credits", "200000")
+            .insert_above("GMS", PrimaryConfig::default())
+            .with("PRIMARY", "quorum", "3")
+            .with("PRIMARY", "minority", "leave");
+        let mut c = group(23, plan);
+        let b = c.life("B").expect("running");
+        // B does not read its own multicasts, so its exclusion of the others frees no credit.
+        c.appetite("B", Appetite::Nothing);
+        send_all(&mut c, "B", usize::from(queued), &multicast(false, 1_000_000));
+        c.partition(&[&["A", "C"], &["B"]]);
+        assert!(c.run_until(120 * SECOND, |c| c.history().end_of(b).is_some()));
+        let reported = |(_, f): (usize, &Fact)| matches!(f.what, EventKind::Undelivered(_));
+        assert_eq!(c.history().facts_of(b).any(reported), queued);
+    }
+}
+
+/// A group in which C has failed to process one multicast of B.
+fn after_a_failure(seed: u64) -> Cluster {
+    let mut c = group(seed, StackPlan::udp());
+    c.failing("C", true);
+    send_all(&mut c, "B", 1, &multicast(false, 100));
+    c.run_for(SECOND);
+    c.failing("C", false);
+    c
+}
+
+fn failures(c: &mut Cluster, call: MessageId) -> usize {
+    c.run_for(3 * SECOND);
+    outcome(c, call).expect("ended").1.failed.len()
+}
+
+#[test]
+fn a_failure_in_a_discarded_outcome_is_reported_again() {
+    let send = |c: &mut Cluster| c.send("B", &waited(multicast(false, 100))).expect("running");
+    let calls: [&dyn Fn(&mut Cluster) -> MessageId; 2] = [&send, &|c| flush(c, "B")];
+    for call in calls {
+        let mut c = after_a_failure(23);
+        let first = call(&mut c);
+        assert_eq!(failures(&mut c, first), 1);
+        // The future is dropped although its outcome is ready.
+        c.command("B", Command::Cancel(OpId(u64::from(first.0))));
+        for expected in [1, 0] {
+            let next = call(&mut c);
+            assert_eq!(failures(&mut c, next), expected);
+        }
+    }
+}
+
+#[test]
+fn the_failure_of_an_overtaking_message_reaches_the_send_that_covers_it() {
+    let mut c = group(24, StackPlan::udp());
+    c.cut("B", "C");
+    c.send("B", &waited(multicast(false, 100)));
+    c.run_for(MS);
+    c.heal();
+    c.failing("C", true);
+    let overtaking = c.send("B", &multicast(true, 100)).expect("running");
+    assert!(c.run_until(SECOND, |c| consumed_at(c, "C", overtaking).is_some()));
+    c.failing("C", false);
+    c.run_for(3 * SECOND);
+    for expected in [1, 0] {
+        let next = c.send("B", &waited(multicast(false, 100))).expect("running");
+        assert_eq!(failures(&mut c, next), expected);
+    }
+}
+
+#[test]
+fn a_member_that_missed_the_message_with_the_sequencer_is_listed_as_failed() {
+    let mut c = group(20, ordered(StackPlan::udp_new(), false));
+    c.cut("A", "C");
+    let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+    c.run_for(100 * MS);
+    c.crash("A");
+    assert!(c.run_until(120 * SECOND, |c| outcome(c, call).is_some()), "no outcome");
+    let (_, outcome) = outcome(&c, call).expect("it has ended");
+    assert_eq!(outcome.failed, [c.history().id(c.life("C").expect("running"))]);
+}
+
+#[test]
+fn a_slow_member_is_awaited_across_a_change_of_sequencer() {
+    // The presets with tail repair, in which C gets the message with the next view.
+    for (i, plan) in
+        [StackPlan::udp(), StackPlan::tcp(transport_addresses(3))].into_iter().enumerate()
+    {
+        let mut c = group(21, ordered(plan, false));
+        c.appetite("C", Appetite::Nothing);
+        // The message reaches C so late that B probes before C has said that it is there.
+        c.cut("A", "C");
+        let call = c.send("B", &waited(multicast(false, 100))).expect("running");
+        c.run_for(1500 * MS);
+        c.heal();
+        c.leave("A");
+        c.run_for(20 * SECOND);
+        assert_eq!(outcome(&c, call), None, "preset {i}");
+        c.appetite("C", Appetite::Everything);
+        assert_covers(&mut c, call, &[call], &format!("preset {i}"));
+    }
+}

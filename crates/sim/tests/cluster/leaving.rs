@@ -1,0 +1,73 @@
+//! Members that leave at the same time, in every order, know that they are out.
+
+use rgroups_core::plan::StackPlan;
+use rgroups_core::{Duration, Rng};
+use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Settings};
+
+/// How many seeds a case runs; `RGROUPS_LEAVE_SEEDS` runs more.
+fn seeds() -> u64 {
+    std::env::var("RGROUPS_LEAVE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(100)
+}
+
+/// The four presets, and one of each transport with view synchrony.
+fn plan(seed: u64) -> StackPlan {
+    let tcp = || StackPlan::tcp(transport_addresses(10));
+    match seed % 6 {
+        0 => StackPlan::udp(),
+        1 => tcp(),
+        2 => StackPlan::udp_new(),
+        3 => StackPlan::tcp_new(transport_addresses(10)),
+        4 => StackPlan::udp().with("GMS", "view_synchrony", "true"),
+        _ => tcp().with("GMS", "view_synchrony", "true"),
+    }
+}
+
+/// Forms a group and lets all but `stay` random members leave within a short time. Returns what went
+/// wrong.
+fn run(seed: u64, loss: f64, stay: usize) -> Option<String> {
+    let mut rng = Rng::new(seed);
+    let members = 2 + stay + rng.below(6) as usize;
+    let mut names: Vec<String> = (0..members).map(|i| format!("M{i}")).collect();
+    let mut cluster = Cluster::new(Settings::new(seed, plan(seed)));
+    cluster.form(&names);
+    cluster.set_links(Link { loss, ..Link::lan() });
+    let spread = [0, 1, 5, 50, 300][rng.below(5) as usize];
+    rng.shuffle(&mut names);
+    let (stayers, leavers) = names.split_at(stay);
+    for name in leavers {
+        cluster.leave(name);
+        cluster.run_for(rng.duration(Duration::ZERO, Duration::from_millis(spread)));
+    }
+    cluster.run_for(Duration::from_secs(15));
+    let facts = cluster.history().facts.iter();
+    let confirmed = facts.filter(|f| matches!(f.what, EventKind::Left { confirmed: true })).count();
+    let agreed = stayers.iter().all(|m| cluster.view(m).is_some_and(|v| v.members.len() == stay));
+    (confirmed != leavers.len() || !agreed).then(|| {
+        let asked = leavers.len();
+        format!("seed {seed}, loss {loss}, {stay} stay: {confirmed} of {asked} confirmed, views agree: {agreed}")
+    })
+}
+
+fn assert_all_confirmed(losses: &[f64], stay: impl Fn(u64) -> usize) {
+    let runs = losses.iter().flat_map(|loss| (0..seeds()).map(move |seed| (seed, *loss)));
+    let failed: Vec<String> = runs.filter_map(|(seed, loss)| run(seed, loss, stay(seed))).collect();
+    assert!(failed.is_empty(), "{} runs failed:\n{}", failed.len(), failed.join("\n"));
+}
+
+#[test]
+fn members_that_all_leave_at_once_know_that_they_are_out() {
+    assert_all_confirmed(&[0.0], |_| 0);
+}
+
+#[test]
+fn all_leaves_are_confirmed_when_the_whole_group_leaves_on_a_lossy_link() {
+    assert_all_confirmed(&[0.05, 0.2], |_| 0);
+}
+
+#[test]
+fn all_leaves_are_confirmed_when_several_members_leave_on_a_lossy_link() {
+    assert_all_confirmed(&[0.05, 0.2], |seed| 1 + (seed / 6 % 3) as usize);
+}

@@ -1,0 +1,47 @@
+//! Loss costs round trips, not rounds of a timer.
+
+use rgroups_core::Duration;
+use rgroups_core::plan::StackPlan;
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::EventKind;
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+
+const MS: Duration = Duration::from_millis(1);
+
+fn group(plan: StackPlan) -> Cluster {
+    let mut c = Cluster::new(Settings::new(1, plan));
+    c.form(&["A", "B", "C"]);
+    c.run_for(2_000 * MS);
+    c
+}
+
+#[test]
+fn a_last_unicast_that_is_lost_is_found_by_a_probe() {
+    let mut c = group(StackPlan::udp());
+    c.add_rule(Rule::new(Pattern::of_kind("UNICAST3", "DATA"), Action::Drop, Some(1)));
+    c.send("A", &Outgoing::new(Some("B"), 100));
+    let came = |c: &Cluster| {
+        c.history().facts.iter().any(|f| matches!(f.what, EventKind::Delivered { .. }))
+    };
+    assert!(!c.run_until(5 * MS, came));
+    assert!(c.run_until(20 * MS, came));
+}
+
+/// Fifty windows of credit, in most of which a request, a repetition or a grant is lost too.
+#[test]
+fn a_flood_under_loss_does_not_wait_for_rounds() {
+    let plan = StackPlan::udp().with("UDP", "max_size", "1400").with("FRAG2", "frag_size", "1200");
+    let mut c = group(plan.with("MFC", "max_credits", "100000"));
+    c.set_links(Link { loss: 0.05, ..Link::lan() });
+    let began = c.now();
+    for sent in (1..=10).map(|n| n * 500) {
+        for _ in 0..500 {
+            c.send("A", &Outgoing::new(None, 1_000));
+        }
+        let nearly = |c: &Cluster| c.contents("C").is_some_and(|all| all.len() + 200 >= sent);
+        assert!(c.run_until(60_000 * MS, nearly));
+    }
+    let took = c.now().since(began);
+    assert!(took < 3_000 * MS, "{took:?}");
+}

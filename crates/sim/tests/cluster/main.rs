@@ -1,0 +1,28 @@
+//! Tests of whole clusters in virtual time.
+
+mod state_common;
+
+mod acknowledgements;
+mod behaviours;
+mod calls;
+mod coincidences;
+mod failure_detection;
+mod idle;
+mod joining;
+mod last_messages;
+mod leaving;
+mod loss;
+mod map;
+mod merge_delivery;
+mod merging;
+mod objects;
+mod order;
+mod partition_matrix;
+mod regressions;
+mod scenarios;
+mod state_in_parts;
+mod state_transfer;
+mod tail_checks;
+mod tail_repair;
+mod view_change_cost;
+mod view_synchrony;

@@ -1,0 +1,498 @@
+//! What members deliver around a merge, and what they are told when their deliveries differ.
+
+use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::sequencer::SequencerConfig;
+use rgroups_core::stack::app;
+use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
+use rgroups_sim::cluster::{Appetite, Provision};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
+use std::collections::BTreeSet;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
+const ALL: [&str; 3] = ["A", "B", "C"];
+
+/// Short timers, and credits and fragments small enough that `LARGE` needs many rounds of credit.
+fn tuned(plan: StackPlan) -> StackPlan {
+    let plan = plan
+        .with("MERGE3", "min_interval", "1000")
+        .with("MERGE3", "max_interval", "3000")
+        .with("FD_ALL3", "interval", "1000")
+        .with("FD_ALL3", "timeout", "4000")
+        .with("FRAG2", "frag_size", "4000");
+    match plan.find("MFC") {
+        Some(_) => plan.with("MFC", "max_credits", "40000").with("UFC", "max_credits", "40000"),
+        None => plan.with("NAKACK4", "capacity", "10").with("UNICAST4", "capacity", "10"),
+    }
+}
+
+const LARGE: usize = 400_000;
+
+fn synchronous(plan: StackPlan) -> StackPlan {
+    plan.with("GMS", "view_synchrony", "true")
+}
+
+fn ordered(plan: StackPlan) -> StackPlan {
+    plan.insert_below("FRAG2", SequencerConfig::default())
+}
+
+fn stacks() -> [(&'static str, StackPlan); 5] {
+    let (udp, udp_new) = (tuned(StackPlan::udp()), tuned(StackPlan::udp_new()));
+    [
+        ("udp", udp.clone()),
+        ("udp vsync", synchronous(udp.clone())),
+        ("udp order", ordered(udp)),
+        ("udp-new", udp_new.clone()),
+        ("udp-new order", ordered(udp_new)),
+    ]
+}
+
+fn group(seed: u64, plan: StackPlan, names: &[&str]) -> Cluster {
+    let mut c = Cluster::new(Settings::new(seed, plan));
+    c.form(names);
+    c.run_for(SECOND);
+    c
+}
+
+fn share_a_view(c: &Cluster, names: &[&str]) -> bool {
+    let first = c.view(names[0]).map(|v| v.id);
+    names
+        .iter()
+        .all(|n| c.view(n).is_some_and(|v| Some(v.id) == first && v.members.len() == names.len()))
+}
+
+fn await_view(c: &mut Cluster, names: &[&str]) {
+    assert!(c.run_until(90 * SECOND, |c| share_a_view(c, names)), "no view of {names:?}");
+}
+
+fn facts<'a>(c: &'a Cluster, name: &str) -> impl Iterator<Item = &'a EventKind> {
+    c.history().facts_of(c.life(name).expect("running")).map(|(_, f)| &f.what)
+}
+
+fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
+    let messages = facts(c, name).filter_map(|what| match what {
+        EventKind::Delivered { message, .. } => Some(*message),
+        _ => None,
+    });
+    messages.collect()
+}
+
+fn delivered_in_last_view(c: &Cluster, name: &str) -> BTreeSet<MessageId> {
+    let mut messages = BTreeSet::new();
+    for what in facts(c, name) {
+        match what {
+            EventKind::View(_) => messages.clear(),
+            EventKind::Delivered { message, .. } => messages.extend([*message]),
+            _ => {}
+        }
+    }
+    messages
+}
+
+fn not_synchronous(c: &Cluster, name: &str) -> bool {
+    facts(c, name).any(|what| matches!(what, EventKind::Trace(Trace::NotSynchronous { .. })))
+}
+
+fn flush_incomplete(c: &Cluster, name: &str) -> bool {
+    facts(c, name).any(|what| matches!(what, EventKind::Trace(Trace::FlushIncomplete { .. })))
+}
+
+fn reassembly_bytes(c: &Cluster, name: &str) -> u64 {
+    let mut bytes = 0;
+    c.node(name).expect("running").stack().inspect(&mut |_, gauge, value| {
+        bytes += if gauge == "reassembly_bytes" { value } else { 0 };
+    });
+    bytes
+}
+
+fn send(c: &mut Cluster, from: &str, to: Option<&str>, size: usize) -> MessageId {
+    c.send(from, &Outgoing::new(to, size)).expect("running")
+}
+
+/// Everybody multicasts once per millisecond until all share a view, and for a little longer.
+fn send_through_the_merge(c: &mut Cluster) {
+    let (began, mut after) = (c.now(), 50);
+    while after > 0 {
+        assert!(c.now().since(began) < 30 * SECOND, "no merge");
+        after -= u32::from(share_a_view(c, &ALL));
+        for name in ALL {
+            send(c, name, None, 20);
+        }
+        c.run_for(MILLISECOND);
+    }
+    c.run_for(5 * SECOND);
+}
+
+fn assert_synchronous(c: &Cluster, case: &str) {
+    let [a, b, c_] = ALL.map(|name| delivered_in_last_view(c, name));
+    assert!(!a.is_empty(), "{case}");
+    for other in [b, c_] {
+        let differing: Vec<_> = a.symmetric_difference(&other).collect();
+        assert!(
+            differing.is_empty(),
+            "{case}: not delivered by all in the merged view: {differing:?}"
+        );
+    }
+    assert!(!ALL.iter().any(|name| not_synchronous(c, name)), "{case}");
+}
+
+#[test]
+fn both_sides_of_a_merge_under_load_deliver_the_same_in_the_merged_view() {
+    let udp = tuned(StackPlan::udp());
+    for (stack, plan) in [("vsync", synchronous(udp.clone())), ("order", ordered(udp))] {
+        let mut c = group(1, plan, &ALL);
+        c.partition(&[&["A", "B"], &["C"]]);
+        await_view(&mut c, &["A", "B"]);
+        await_view(&mut c, &["C"]);
+        c.heal();
+        // Messages are sent between the merge digest and the merged view.
+        c.set_links(Link { delay: 3 * MILLISECOND, ..Link::lan() });
+        send_through_the_merge(&mut c);
+        assert_synchronous(&c, stack);
+    }
+}
+
+#[test]
+fn a_paused_sequencer_returns_into_a_synchronous_view() {
+    for seed in 1..=3 {
+        let mut c = group(seed, ordered(tuned(StackPlan::udp())), &ALL);
+        c.freeze("A");
+        send(&mut c, "B", None, 20);
+        await_view(&mut c, &["B", "C"]);
+        c.resume("A");
+        c.set_links(Link { delay: 3 * MILLISECOND, ..Link::lan() });
+        send_through_the_merge(&mut c);
+        assert_synchronous(&c, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn a_message_that_is_ordered_again_after_a_merge_is_reported_where_it_was_delivered_before() {
+    let mut c = group(1, ordered(tuned(StackPlan::udp())), &ALL);
+    // C forwards a message and is paused before it comes back.
+    c.cut("A", "C");
+    let message = send(&mut c, "C", None, 20);
+    c.run_for(10 * MILLISECOND);
+    c.freeze("C");
+    await_view(&mut c, &["A", "B"]);
+    c.heal();
+    c.resume("C");
+    await_view(&mut c, &ALL);
+    c.run_for(SECOND);
+    assert!(ALL.iter().all(|name| delivered(&c, name) == [message]));
+    let in_merged_view = ALL.map(|name| delivered_in_last_view(&c, name).len());
+    assert_eq!(in_merged_view, [0, 0, 1]);
+    assert_eq!(ALL.map(|name| not_synchronous(&c, name)), [true, true, false]);
+}
+
+/// `sender` sends a small, a large and a small message. B does not read, so the large one stalls.
+fn stall_a_large_message(c: &mut Cluster, sender: &str, large: &Outgoing) -> [MessageId; 3] {
+    let to = large.to.as_deref();
+    c.appetite("B", Appetite::Nothing);
+    let first = c.send(sender, &Outgoing { size: 5_000, ..large.clone() }).expect("running");
+    let sent = [first, c.send(sender, large).expect("running"), send(c, sender, to, 20)];
+    c.run_for(SECOND);
+    assert!(reassembly_bytes(c, "B") > 0 && !delivered(c, "B").contains(&sent[1]));
+    sent
+}
+
+#[test]
+fn a_large_message_of_a_member_that_is_excluded_and_merges_back_is_delivered_whole() {
+    let mut lost = Vec::new();
+    for (stack, plan) in stacks() {
+        for (sender, other) in [("C", "A"), ("A", "C")] {
+            for (to, oob) in [(None, false), (None, true), (Some("B"), false)] {
+                if to.is_some() && stack.starts_with("udp-new") {
+                    // B acknowledges and discards the unicasts of an excluded member, so the
+                    // whole message is sent before the merge.
+                    continue;
+                }
+                let case = format!("{stack}, from {sender} to {to:?}, oob {oob}");
+                let mut c = group(1, plan.clone(), &ALL);
+                let large = Outgoing { oob, ..Outgoing::new(to, LARGE) };
+                let sent = stall_a_large_message(&mut c, sender, &large);
+                c.freeze(sender);
+                await_view(&mut c, &if sender == "C" { ["A", "B"] } else { ["B", "C"] });
+                c.resume(sender);
+                await_view(&mut c, &ALL);
+                c.appetite("B", Appetite::Everything);
+                c.run_for(30 * SECOND);
+                let receivers = if to.is_some() { &["B"][..] } else { &["B", other, sender] };
+                for name in receivers {
+                    let got = delivered(&c, name);
+                    let whole = got.iter().filter(|m| **m == sent[1]).count() == 1;
+                    if !whole || !oob && got != sent || reassembly_bytes(&c, name) > 0 {
+                        let bytes = reassembly_bytes(&c, name);
+                        lost.push(format!("{case}: {name} has {got:?} and {bytes} bytes"));
+                    }
+                }
+            }
+        }
+    }
+    assert!(lost.is_empty(), "{lost:#?}");
+}
+
+#[test]
+fn a_large_message_that_is_half_sent_at_a_merge_reaches_the_other_side() {
+    let mut lost = Vec::new();
+    // The seeds differ in which side provides the sequencer of the merged view.
+    for ((stack, plan), seed) in
+        stacks().into_iter().flat_map(|s| [1, 2, 3].map(|n| (s.clone(), n)))
+    {
+        let names = ["A", "B", "C", "D"];
+        let mut c = group(seed, plan, &names);
+        c.partition(&[&["A", "B", "C"], &["D"]]);
+        await_view(&mut c, &["A", "B", "C"]);
+        await_view(&mut c, &["D"]);
+        let sent = stall_a_large_message(&mut c, "C", &Outgoing::new(None, LARGE));
+        c.heal();
+        await_view(&mut c, &names);
+        c.appetite("B", Appetite::Everything);
+        c.run_for(30 * SECOND);
+        for name in names {
+            let (got, bytes) = (delivered(&c, name), reassembly_bytes(&c, name));
+            if got != sent[usize::from(name == "D")..] || bytes > 0 {
+                lost.push(format!("{stack}, seed {seed}: {name} has {got:?} and {bytes} bytes"));
+            }
+        }
+    }
+    assert!(lost.is_empty(), "{lost:#?}");
+}
+
+#[test]
+fn a_joiner_frees_the_fragments_of_a_message_that_began_before_it_joined() {
+    for (stack, plan) in stacks() {
+        for oob in [false, true] {
+            let mut c = group(1, plan.clone(), &["A", "B"]);
+            let large = Outgoing { oob, ..Outgoing::new(None, LARGE) };
+            let sent = stall_a_large_message(&mut c, "A", &large);
+            c.start("C");
+            await_view(&mut c, &ALL);
+            c.appetite("B", Appetite::Everything);
+            c.run_for(30 * SECOND);
+            assert!(delivered(&c, "B").contains(&sent[1]), "{stack}, oob {oob}");
+            assert_eq!(reassembly_bytes(&c, "C"), 0, "{stack}, oob {oob}");
+        }
+    }
+}
+
+/// `dead` crashes after B has multicast five messages, which C misses if `missed`.
+fn crash_on_nakack4(plan: StackPlan, dead: &str, missed: bool) -> Cluster {
+    let mut c = group(1, plan, &ALL);
+    if missed {
+        c.cut(dead, "C");
+    }
+    for _ in 0..5 {
+        send(&mut c, "B", None, 20);
+    }
+    c.run_for(10 * MILLISECOND);
+    c.crash(dead);
+    c.heal();
+    await_view(&mut c, &[if dead == "A" { "B" } else { "A" }, "C"]);
+    c.run_for(SECOND);
+    c
+}
+
+#[test]
+fn on_nakack4_survivors_are_told_exactly_when_they_differ_in_the_last_messages() {
+    let plan = tuned(StackPlan::udp_new());
+    for (plan, dead, other) in [(plan.clone(), "B", "A"), (ordered(plan), "A", "B")] {
+        for missed in [false, true] {
+            let c = crash_on_nakack4(plan.clone(), dead, missed);
+            assert_eq!(delivered(&c, other) != delivered(&c, "C"), missed);
+            assert_eq!(
+                [other, "C"].map(|name| flush_incomplete(&c, name)),
+                [missed; 2],
+                "{dead} died"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_unicast_of_a_joiner_follows_the_view_that_a_state_transfer_holds_back() {
+    let mut c = group(1, StackPlan::udp(), &["A", "B"]);
+    c.provide_state("A", Provision::Silent);
+    c.fetch_state("B", Some("A"), 10 * SECOND);
+    c.start("C");
+    c.run_for(3 * SECOND);
+    let message = send(&mut c, "C", Some("B"), 20);
+    c.run_for(15 * SECOND);
+    assert_eq!(delivered_in_last_view(&c, "B"), [message].into());
+}
+
+fn drop_messages(c: &mut Cluster, from: &str, to: &str, protocol: &str, kind: &str) {
+    let (from, to) = (c.host(from), c.host(to));
+    let pattern = Pattern { from, to, ..Pattern::of_kind(protocol, kind) };
+    c.add_rule(Rule::new(pattern, Action::Drop, None));
+}
+
+fn await_members(c: &mut Cluster, name: &str, count: usize) {
+    let done = |c: &Cluster| c.view(name).is_some_and(|v| v.members.len() == count);
+    assert!(c.run_until(30 * SECOND, done), "{name} has no view of {count}");
+}
+
+/// Who multicasts in the view that D skips.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum SkippedSender {
+    Nobody,
+    Member,
+    Joiner,
+}
+
+#[test]
+fn a_member_that_delivers_the_messages_of_a_skipped_view_late_is_told() {
+    use SkippedSender::{Joiner, Member, Nobody};
+    let udp = tuned(StackPlan::udp());
+    let (order, vsync) = (ordered(udp.clone()), synchronous(udp));
+    let mut wrong = Vec::new();
+    for (stack, plan, sender) in [
+        ("order", &order, Nobody),
+        ("order", &order, Member),
+        ("order", &order, Joiner),
+        ("vsync", &vsync, Joiner),
+    ] {
+        let mut c = group(1, plan.clone(), &["A", "B", "C", "D"]);
+        // D does not learn the decision about the next view, which brings a joiner or a new sequencer.
+        let (decider, members) = if sender == Joiner { ("A", 5) } else { ("B", 3) };
+        drop_messages(&mut c, decider, "D", "STABLE", "STABILITY");
+        match sender {
+            Joiner => c.start("J"),
+            Member | Nobody => c.crash("A"),
+        }
+        await_members(&mut c, "C", members);
+        c.run_for(10 * MILLISECOND);
+        let from = if sender == Joiner { "J" } else { "C" };
+        let sent = (sender != Nobody).then(|| send(&mut c, from, None, 20));
+        c.start("K");
+        await_members(&mut c, "C", members + 1);
+        c.clear_rules();
+        await_members(&mut c, "D", members + 1);
+        c.run_for(3 * SECOND);
+        assert!(delivered_in_last_view(&c, "C").is_empty());
+        assert_eq!(delivered_in_last_view(&c, "D"), sent.into_iter().collect());
+        let told = ["C", "D"].map(|name| not_synchronous(&c, name));
+        if told != [false, sent.is_some()] {
+            wrong.push(format!("{stack}, {sender:?}: {told:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn on_nakack4_a_former_sequencer_does_not_order_a_late_forward_when_it_returns_to_office() {
+    let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+    c.partition(&[&["A", "B"], &["C", "D"]]);
+    await_view(&mut c, &["A", "B"]);
+    await_view(&mut c, &["C", "D"]);
+    // Each side has a forward that reaches its sequencer only after the merge.
+    drop_messages(&mut c, "B", "A", "SEQUENCER", "*");
+    drop_messages(&mut c, "D", "C", "SEQUENCER", "*");
+    let sent = ["B", "D"].map(|name| send(&mut c, name, None, 20));
+    c.heal();
+    c.run_until(30 * SECOND, |c| c.view("A").is_some_and(|v| v.is_merge()));
+    c.clear_rules();
+    await_view(&mut c, &["A", "B", "C", "D"]);
+    c.run_for(3 * SECOND);
+    let leads = c.view("A").expect("running").coordinator() == c.history().id(c.life("A").unwrap());
+    let (first, [former, sender]) =
+        if leads { (["A", "B"], ["C", "D"]) } else { (["C", "D"], ["A", "B"]) };
+    assert!(sent.iter().all(|m| delivered(&c, former).contains(m)));
+    // Only the subgroup whose sequencer was replaced may have missed the end of its stream.
+    assert_eq!(first.map(|name| flush_incomplete(&c, name)), [false; 2]);
+    assert_eq!([former, sender].map(|name| flush_incomplete(&c, name)), [true; 2]);
+
+    c.start("J");
+    await_members(&mut c, "J", 5);
+    first.into_iter().for_each(|name| c.crash(name));
+    await_view(&mut c, &[former, sender, "J"]);
+    let new = send(&mut c, sender, None, 20);
+    c.run_for(3 * SECOND);
+    assert_eq!(delivered(&c, "J"), [new]);
+}
+
+#[test]
+fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledged() {
+    for (stack, plan) in stacks() {
+        let (mut whole, mut lost) = (0, 0);
+        // The last fragment leaves while C is excluded, or this long after B has the merged view.
+        for after_merge in [None, Some(0), Some(5), Some(200)] {
+            for to in [None, Some("B")] {
+                let case = format!("{stack}, to {to:?}, {after_merge:?} ms");
+                let mut c = group(1, plan.clone(), &ALL);
+                c.appetite("B", Appetite::Nothing);
+                let sync = app::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+                send(&mut c, "C", to, 5_000);
+                let large = Outgoing { sync: Some(sync), ..Outgoing::new(to, LARGE) };
+                let message = c.send("C", &large).expect("running");
+                c.run_for(SECOND);
+                c.freeze("C");
+                await_view(&mut c, &["A", "B"]);
+                if after_merge.is_none() {
+                    c.appetite("B", Appetite::Everything);
+                }
+                c.resume("C");
+                if after_merge.is_none() {
+                    // C excludes the others and sends the rest.
+                    c.partition(&[&["A", "B"], &["C"]]);
+                    await_view(&mut c, &["C"]);
+                    c.heal();
+                }
+                c.set_link("A", "C", Link { delay: 50 * MILLISECOND, ..Link::lan() });
+                await_members(&mut c, "B", 3);
+                c.run_for(after_merge.unwrap_or(0) * MILLISECOND);
+                c.appetite("B", Appetite::Everything);
+                c.run_for(30 * SECOND);
+
+                let outcome = facts(&c, "C").find_map(|what| match what {
+                    EventKind::Resolved(m, OpResult::Synced(outcome)) if *m == message => {
+                        Some(outcome)
+                    }
+                    _ => None,
+                });
+                let outcome = outcome.unwrap_or_else(|| panic!("{case}: the send did not end"));
+                let b = c.history().id(c.life("B").expect("running"));
+                if delivered(&c, "B").contains(&message) {
+                    whole += 1;
+                } else {
+                    lost += 1;
+                    assert!(!outcome.acknowledged.contains(&b), "{case}: {outcome:?}");
+                    assert!(outcome.left.contains(&b), "{case}: {outcome:?}");
+                }
+                assert_eq!(reassembly_bytes(&c, "B"), 0, "{case}");
+            }
+        }
+        assert!(whole > 0 && lost > 0, "{stack}: {whole} whole, {lost} lost");
+    }
+}
+
+#[test]
+fn on_nakack4_a_survivor_that_discards_ordered_messages_of_a_removed_member_is_told() {
+    for (lags, sender) in [(true, "B"), (true, "D"), (false, "B")] {
+        let mut c = group(1, ordered(tuned(StackPlan::udp_new())), &["A", "B", "C", "D"]);
+        if lags {
+            // C gets the view by unicast, ahead of the sequencer's stream.
+            drop_messages(&mut c, "A", "C", "NAKACK4", "MSG");
+            drop_messages(&mut c, "A", "C", "NAKACK4", "XMIT_RSP");
+        }
+        let sent = [(); 2].map(|()| send(&mut c, sender, None, 20));
+        c.run_for(10 * MILLISECOND);
+        c.crash("B");
+        await_view(&mut c, &["A", "C", "D"]);
+        c.clear_rules();
+        c.run_for(3 * SECOND);
+        let discards = lags && sender == "B";
+        assert_eq!(delivered(&c, "D"), sent);
+        assert_eq!(delivered(&c, "C").is_empty(), discards);
+        let events = ["A", "C", "D"].map(|name| {
+            let is_event = |what: &&EventKind| {
+                matches!(what, EventKind::Trace(Trace::OrderedTailDiscarded { .. }))
+            };
+            facts(&c, name).filter(is_event).count()
+        });
+        assert_eq!(events, [0, usize::from(discards), 0], "{lags}, {sender}");
+    }
+}

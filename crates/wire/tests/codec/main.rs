@@ -1,0 +1,15 @@
+//! Tests of the codecs against golden vectors and captured traffic.
+
+#[path = "../common/mod.rs"]
+mod common;
+mod golden;
+mod net;
+
+mod captures;
+mod frames;
+mod layouts;
+mod runs;
+mod sizes;
+mod stable_payload;
+mod tcp;
+mod truncate;
