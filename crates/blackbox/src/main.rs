@@ -14,12 +14,15 @@ mod run;
 mod scenario;
 
 use anyhow::Result;
-use clap::{Args, Parser};
+use clap::Args;
+use clap::Parser;
 use network::NetworkKind;
 use scenario::Scenario;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 /// Runs rgroups members under random load and faults, and checks the documented guarantees.
 ///

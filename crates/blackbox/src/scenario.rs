@@ -1,7 +1,9 @@
 //! The parameters of one run.
 
-use clap::{Args, ValueEnum};
-use serde::{Deserialize, Serialize};
+use clap::Args;
+use clap::ValueEnum;
+use serde::Deserialize;
+use serde::Serialize;
 use std::fmt;
 
 /// A preset protocol stack.

@@ -1,9 +1,17 @@
 //! From command-line options to a connected channel.
 
-use crate::args::{JoinArgs, StackArgs, StateProtocol, Transport};
+use crate::args::JoinArgs;
+use crate::args::StackArgs;
+use crate::args::StateProtocol;
+use crate::args::Transport;
 use crate::failure::Failure;
 use crate::output;
-use rgroups::{Channel, Config, ConfigLoader, ConnectError, Diagnose, Events};
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::ConfigLoader;
+use rgroups::ConnectError;
+use rgroups::Diagnose;
+use rgroups::Events;
 use std::net::SocketAddr;
 use std::path::Path;
 

@@ -33,7 +33,8 @@ mod up;
 mod values;
 mod view;
 
-use args::{Cli, Command};
+use args::Cli;
+use args::Command;
 use clap::Parser;
 use failure::Failure;
 use std::process::ExitCode;

@@ -2,7 +2,8 @@
 
 use crate::failure::Failure;
 use crate::output;
-use rgroups::{Address, Channel};
+use rgroups::Address;
+use rgroups::Channel;
 use std::time::Duration;
 
 /// How long name resolution waits for the members of the view to announce their names.

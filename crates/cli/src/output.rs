@@ -1,10 +1,18 @@
 //! Printing: text for people, one JSON object a line for programs. Text that came from the network
 //! is escaped wherever it is shown.
 
-use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
-use serde_json::{Value, json};
+use rgroups::Address;
+use rgroups::Channel;
+use rgroups::Message;
+use rgroups::PrimaryStatus;
+use rgroups::View;
+use rgroups::ViewId;
+use serde_json::Value;
+use serde_json::json;
 use std::io::Write;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+use std::time::SystemTime;
+use std::time::UNIX_EPOCH;
 
 /// Writes a line to standard output. A closed pipe ends the program quietly, as it ends `cat`;
 /// any other error is reported and ends it with exit code 1.

@@ -2,9 +2,12 @@
 
 use crate::args::ViewArgs;
 use crate::failure::Failure;
-use crate::signals::{Signals, leave};
-use crate::{join, output};
-use rgroups::{Event, PrimaryStatus};
+use crate::join;
+use crate::output;
+use crate::signals::Signals;
+use crate::signals::leave;
+use rgroups::Event;
+use rgroups::PrimaryStatus;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -5,10 +5,21 @@
 //! cargo run --example custom_protocol
 //! ```
 
-use rgroups::core::plan::{ProtocolConfig, StackPlan};
-use rgroups::core::stack::protocol::{Interests, Protocol, Spec, Traffic};
-use rgroups::core::{Batch, Cx, Flow, Message as CoreMessage};
-use rgroups::{Channel, Config, Event, Message, block_on};
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Event;
+use rgroups::Message;
+use rgroups::block_on;
+use rgroups::core::Batch;
+use rgroups::core::Cx;
+use rgroups::core::Flow;
+use rgroups::core::Message as CoreMessage;
+use rgroups::core::plan::ProtocolConfig;
+use rgroups::core::plan::StackPlan;
+use rgroups::core::stack::protocol::Interests;
+use rgroups::core::stack::protocol::Protocol;
+use rgroups::core::stack::protocol::Spec;
+use rgroups::core::stack::protocol::Traffic;
 use std::sync::Arc;
 
 /// Sees every message and changes none.

@@ -2,7 +2,9 @@
 //!
 //! `cargo run -p rgroups --example lock`
 
-use rgroups::{Channel, Config, block_on};
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::block_on;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

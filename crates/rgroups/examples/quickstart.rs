@@ -4,7 +4,11 @@
 //! cargo run --example quickstart          # in two terminals
 //! ```
 
-use rgroups::{Channel, Config, Event, Message, block_on};
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Event;
+use rgroups::Message;
+use rgroups::block_on;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     block_on(async {

@@ -1,10 +1,15 @@
 //! Counters that all members of a group share.
 
+use crate::Address;
+use crate::Channel;
+use crate::SendError;
 use crate::command_queue::Request;
 use crate::error::Diagnose;
-use crate::{Address, Channel, SendError};
-use rgroups_core::services::counter::{CounterAction, CounterCall, CounterFailure};
-use rgroups_core::{OpResult, Uuid};
+use rgroups_core::OpResult;
+use rgroups_core::Uuid;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::counter::CounterCall;
+use rgroups_core::services::counter::CounterFailure;
 use std::time::Duration;
 use tokio::sync::oneshot;
 

@@ -1,9 +1,12 @@
 //! Errors: one type an operation, each with a stable code and, where there is something to try, a
 //! hint.
 
-use crate::config::{ConfigReport, Diagnostic};
-use crate::net::bind::{NetInterface, interfaces};
-use crate::{Address, Message};
+use crate::Address;
+use crate::Message;
+use crate::config::ConfigReport;
+use crate::config::Diagnostic;
+use crate::net::bind::NetInterface;
+use crate::net::bind::interfaces;
 use std::io;
 use std::time::Duration;
 

@@ -1,16 +1,31 @@
 //! From the driver to the application: what happened, in order.
 
+use crate::Address;
+use crate::PrimaryStatus;
+use crate::View;
+use crate::ViewId;
 use crate::state::StateResponder;
-use crate::{Address, PrimaryStatus, View, ViewId};
 use bytes::Bytes;
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::Consumed;
+use rgroups_core::Delivery;
+use rgroups_core::Disposition;
+use rgroups_core::Message;
+use rgroups_core::MessageRun;
+use rgroups_core::Pool;
+use rgroups_core::Receipt;
+use rgroups_core::Uuid;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
 use rgroups_core::types::capabilities;
 use rgroups_core::wire::Flags;
-use rgroups_core::{Consumed, Delivery, Disposition, Message, MessageRun, Pool, Receipt, Uuid};
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 /// Bytes of reliable messages without flow control that each rgroups sender may have queued
@@ -319,7 +334,8 @@ fn discard(item: Item, disposition: Disposition, back: &mut Vec<Consumed>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::{Receipt, wire};
+    use rgroups_core::Receipt;
+    use rgroups_core::wire;
 
     const FROM: Uuid = Uuid::new(1, 1);
 

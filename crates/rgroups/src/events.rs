@@ -1,19 +1,32 @@
 //! What happened, as the application reads it.
 
+use crate::Address;
+use crate::Message;
+use crate::PrimaryStatus;
+use crate::View;
+use crate::ViewId;
 use crate::channel::Owner;
 use crate::command_queue::Request;
-use crate::event_queue::{Item, Refill, give_back, weight};
-use crate::state::{Cut, StateResponder};
-use crate::{Address, Message, PrimaryStatus, View, ViewId};
+use crate::event_queue::Item;
+use crate::event_queue::Refill;
+use crate::event_queue::give_back;
+use crate::event_queue::weight;
+use crate::state::Cut;
+use crate::state::StateResponder;
 use bytes::Bytes;
 use futures_core::Stream;
 use rgroups_core as core;
+use rgroups_core::Command;
+use rgroups_core::Consumed;
+use rgroups_core::Disposition;
+use rgroups_core::MessageRun;
+use rgroups_core::Uuid;
 use rgroups_core::protocols::state::Inclusion;
-use rgroups_core::{Command, Consumed, Disposition, MessageRun, Uuid};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Context;
+use std::task::Poll;
 
 /// Something that happened, in order of delivery.
 ///
@@ -540,8 +553,13 @@ mod tests {
     use super::*;
     use crate::command_queue::CommandQueue;
     use crate::event_queue::EventQueue;
-    use crate::shared::{Clock, Ended, Shared};
-    use rgroups_core::{Pool, Receipt, RsvpTag, wire};
+    use crate::shared::Clock;
+    use crate::shared::Ended;
+    use crate::shared::Shared;
+    use rgroups_core::Pool;
+    use rgroups_core::Receipt;
+    use rgroups_core::RsvpTag;
+    use rgroups_core::wire;
     use tokio::sync::watch;
 
     const FROM: Uuid = Uuid::new(1, 1);

@@ -3,7 +3,8 @@
 use crate::Address;
 use crate::shared::Shared;
 use rgroups_core::PrimaryStatus;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
+use std::sync::PoisonError;
 use tokio::sync::watch;
 
 /// Who leads a group, and every change of that. The leader is the coordinator: the first member of the

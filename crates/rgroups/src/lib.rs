@@ -73,32 +73,79 @@ mod view;
 
 pub use address::Address;
 pub use block_on::block_on;
-pub use channel::{
-    AckOptions, Admin, Channel, ChannelBuilder, SyncEnd, SyncLevel, SyncOutcome, TrySend, Views,
-};
-pub use config::{
-    Config, ConfigLoader, ConfigReport, Diagnostic, Location, Setting, Severity, StackFile, presets,
-};
-pub use counter::{Counter, CounterError};
+pub use channel::AckOptions;
+pub use channel::Admin;
+pub use channel::Channel;
+pub use channel::ChannelBuilder;
+pub use channel::SyncEnd;
+pub use channel::SyncLevel;
+pub use channel::SyncOutcome;
+pub use channel::TrySend;
+pub use channel::Views;
+pub use config::Config;
+pub use config::ConfigLoader;
+pub use config::ConfigReport;
+pub use config::Diagnostic;
+pub use config::Location;
+pub use config::Setting;
+pub use config::Severity;
+pub use config::StackFile;
+pub use config::presets;
+pub use counter::Counter;
+pub use counter::CounterError;
 pub use driver::Pump;
-pub use error::{CloseError, ConfigError, ConnectError, Diagnose, SendError, TrySendError};
-pub use events::{Event, Events};
-pub use leader::{Leader, Leaders};
-pub use lock::{Lock, LockError, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};
-pub use message::{Flags, Message, ObjectValue, Payload};
-pub use net::bind::{
-    BIND_VARIABLE, BindChoice, BindOrigin, DEFAULT_BIND_RULE, IpVersion, NetInterface,
-    NoBindAddress, choose_bind_addr, interfaces,
-};
+pub use error::CloseError;
+pub use error::ConfigError;
+pub use error::ConnectError;
+pub use error::Diagnose;
+pub use error::SendError;
+pub use error::TrySendError;
+pub use events::Event;
+pub use events::Events;
+pub use leader::Leader;
+pub use leader::Leaders;
+pub use lock::Lock;
+pub use lock::LockError;
+pub use lock::LockGuard;
+pub use lock::LockHolder;
+pub use lock::LockLoss;
+pub use lock::LockStatus;
+pub use lock::Semaphore;
+pub use message::Flags;
+pub use message::Message;
+pub use message::ObjectValue;
+pub use message::Payload;
+pub use net::bind::BIND_VARIABLE;
+pub use net::bind::BindChoice;
+pub use net::bind::BindOrigin;
+pub use net::bind::DEFAULT_BIND_RULE;
+pub use net::bind::IpVersion;
+pub use net::bind::NetInterface;
+pub use net::bind::NoBindAddress;
+pub use net::bind::choose_bind_addr;
+pub use net::bind::interfaces;
 pub use primary_status::PrimaryStatus;
-pub use receiver::{Failed, Receiver};
-pub use state::{
-    State, StateAttempt, StateError, StatePart, StateReader, StateResponder, StateWriter,
-};
-pub use stats::{
-    Credit, ForeignTraffic, Gauges, Inspection, SendWindow, Stability, Stats, Suspicion, Window,
-};
-pub use view::{View, ViewDiff, ViewId};
+pub use receiver::Failed;
+pub use receiver::Receiver;
+pub use state::State;
+pub use state::StateAttempt;
+pub use state::StateError;
+pub use state::StatePart;
+pub use state::StateReader;
+pub use state::StateResponder;
+pub use state::StateWriter;
+pub use stats::Credit;
+pub use stats::ForeignTraffic;
+pub use stats::Gauges;
+pub use stats::Inspection;
+pub use stats::SendWindow;
+pub use stats::Stability;
+pub use stats::Stats;
+pub use stats::Suspicion;
+pub use stats::Window;
+pub use view::View;
+pub use view::ViewDiff;
+pub use view::ViewId;
 
 /// The protocols, for those who write their own. The shape may change.
 #[doc(hidden)]

@@ -1,14 +1,22 @@
 //! Locks and semaphores that all members of a group share.
 
+use crate::Address;
+use crate::Channel;
+use crate::SendError;
 use crate::command_queue::Request;
 use crate::error::Diagnose;
-use crate::{Address, Channel, SendError};
-use rgroups_core::services::lock::{
-    LockCall, LockFailure, LockLoss as CoreLoss, LockName, LockStatus as CoreStatus, LockWait,
-};
-use rgroups_core::{Command, OpId, OpResult};
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::services::lock::LockCall;
+use rgroups_core::services::lock::LockFailure;
+use rgroups_core::services::lock::LockLoss as CoreLoss;
+use rgroups_core::services::lock::LockName;
+use rgroups_core::services::lock::LockStatus as CoreStatus;
+use rgroups_core::services::lock::LockWait;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 /// A lock that one member of a group has at a time. It needs LOCK in the stack of every member that
 /// uses it: `config.on_top("LOCK")`. Guarantees, and what a split does to them: docs/locks.md.

@@ -1,10 +1,13 @@
 //! Messages as applications see them.
 
-use crate::{Address, SendError};
-use bytes::{Bytes, BytesMut};
-use rgroups_core::wire::{
-    Body, Object, Value, {self},
-};
+use crate::Address;
+use crate::SendError;
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Object;
+use rgroups_core::wire::Value;
+use rgroups_core::wire::{self};
 
 pub use rgroups_core::wire::Flags;
 

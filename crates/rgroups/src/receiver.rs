@@ -1,15 +1,21 @@
 //! Callback style, for programs that are shaped like Java receivers.
 
+use crate::Address;
+use crate::Event;
+use crate::Events;
+use crate::Message;
+use crate::PrimaryStatus;
+use crate::StateResponder;
+use crate::View;
+use crate::ViewId;
+use crate::block_on;
 use crate::events::Happening;
-use crate::{
-    Address, Event, Events, Message, PrimaryStatus, StateResponder, View, ViewId, block_on,
-};
 use bytes::Bytes;
 use std::future::Future;
-use std::panic::{
-    AssertUnwindSafe, {self},
-};
-use std::{io, thread};
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::panic::{self};
+use std::thread;
 
 /// The error of a [`Receiver`] that failed to process a message. Any error converts to it, so `?`
 /// works. Senders learn of it through [`SyncOutcome::failed`](crate::SyncOutcome::failed).

@@ -1,23 +1,36 @@
 //! What the handles of a channel and its driver have in common.
 
-use crate::command_queue::{CommandQueue, QueueId};
+use crate::Address;
+use crate::View;
+use crate::command_queue::CommandQueue;
+use crate::command_queue::QueueId;
 use crate::error::CloseError;
 use crate::event_queue::EventQueue;
 use crate::leader::Leading;
 use crate::map::MapReplica;
 use crate::rpc::Service;
 use crate::size_limits::SizeLimits;
-use crate::state::{Acceptor, Cut, Form};
-use crate::stats::{Gauges, Stats};
-use crate::{Address, View};
+use crate::state::Acceptor;
+use crate::state::Cut;
+use crate::state::Form;
+use crate::stats::Gauges;
+use crate::stats::Stats;
+use rgroups_core::PrimaryClaim;
+use rgroups_core::PrimaryStatus;
+use rgroups_core::Time;
+use rgroups_core::Uuid;
 use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::state::Contents;
-use rgroups_core::{PrimaryClaim, PrimaryStatus, Time, Uuid};
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::OnceLock;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::time::Instant;
 use tokio::sync::watch;
 
 /// How a channel ended.

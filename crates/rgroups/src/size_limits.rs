@@ -1,9 +1,11 @@
 //! Up to which size the stack never refuses a message. Only such are accepted before it has seen them.
 
 use crate::command_queue::QueueId;
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::Query;
+use rgroups_core::Stack;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::size;
-use rgroups_core::{Answer, Query, Stack};
 
 /// Payload bytes, by line.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,12 +18,8 @@ pub(crate) struct SizeLimits {
 impl SizeLimits {
     /// What is not cut must fit a packet, and the credit of its line.
     pub(crate) fn new(stack: &Stack, plan: &StackPlan, cluster: &str) -> Self {
-        let bytes = |query| match stack.ask(&query) {
-            Some(Answer::Bytes(n)) => n,
-            _ => size::LARGEST,
-        };
         // The stack does not know its cluster yet.
-        let free = bytes(Query::MaxPayload).saturating_sub(cluster.len() as u64);
+        let free = stack.ask(|reply| Query::MaxPayload(reply)).unwrap_or(size::LARGEST).saturating_sub(cluster.len() as u64);
         let (mut multicast, mut unicast) = (u64::MAX, u64::MAX);
         for protocol in &plan.protocols {
             match protocol {
@@ -34,7 +32,7 @@ impl SizeLimits {
                 _ => {}
             }
         }
-        let fragment = bytes(Query::FragmentSize);
+        let fragment = stack.ask(|reply| Query::FragmentSize(reply)).unwrap_or(size::LARGEST);
         let within = |credit: u64| if fragment <= credit { free } else { free.min(credit) };
         Self { free, multicast: within(multicast), unicast: within(unicast) }
     }

@@ -2,7 +2,9 @@
 
 use crate::Address;
 use rgroups_core as core;
-use rgroups_core::stack::event::{CreditAccount, WindowGauge, WindowKind};
+use rgroups_core::stack::query::CreditAccount;
+use rgroups_core::stack::query::WindowGauge;
+use rgroups_core::stack::query::WindowKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -2,11 +2,18 @@
 
 mod common;
 
-use common::{Kind, config};
-use rgroups::{Channel, block_on};
-use std::sync::{Arc, Mutex};
-use tracing::field::{Field, Visit};
-use tracing::{Event, Metadata, Subscriber, span};
+use common::Kind;
+use common::config;
+use rgroups::Channel;
+use rgroups::block_on;
+use std::sync::Arc;
+use std::sync::Mutex;
+use tracing::Event;
+use tracing::Metadata;
+use tracing::Subscriber;
+use tracing::field::Field;
+use tracing::field::Visit;
+use tracing::span;
 
 /// Keeps what is logged, one line an event.
 #[derive(Clone, Default)]

@@ -3,7 +3,9 @@
 
 use crate::network::Host;
 use rgroups_core::stack::net::ConnId;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 
 const TRANSPORT_PORT: u16 = 7800;
 const MONITOR_PORT: u16 = 7900;

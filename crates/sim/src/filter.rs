@@ -5,7 +5,10 @@ use crate::headers::kind_of;
 use crate::network::Host;
 use bytes::Bytes;
 use rgroups_core::Duration;
-use rgroups_core::wire::{Encode, Frame, FrameBody, Message};
+use rgroups_core::wire::Encode;
+use rgroups_core::wire::Frame;
+use rgroups_core::wire::FrameBody;
+use rgroups_core::wire::Message;
 
 /// Which messages a rule is about. An absent condition holds for all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,8 +144,11 @@ impl Pattern {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::wire::header::{Header, NakAckHeader};
-    use rgroups_core::wire::{Body, ProtId, Version};
+    use rgroups_core::wire::Body;
+    use rgroups_core::wire::ProtId;
+    use rgroups_core::wire::Version;
+    use rgroups_core::wire::header::Header;
+    use rgroups_core::wire::header::NakAckHeader;
 
     fn numbered(n: i64) -> Message {
         Message::multicast(Body::bytes("x"))

@@ -27,4 +27,6 @@ pub mod swarm;
 pub mod traffic;
 pub mod transcript;
 
-pub use cluster::{Cluster, Outgoing, Settings};
+pub use cluster::Cluster;
+pub use cluster::Outgoing;
+pub use cluster::Settings;

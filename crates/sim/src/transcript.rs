@@ -1,10 +1,23 @@
 //! A run as text, one line a fact, and its hash: equal seeds must give equal hashes.
 
-use crate::cluster::{StateEnded, number, use_number};
-use crate::history::{Asked, EventKind, Fact, History, MessageId, Phase};
+use crate::cluster::StateEnded;
+use crate::cluster::number;
+use crate::cluster::use_number;
+use crate::history::Asked;
+use crate::history::EventKind;
+use crate::history::Fact;
+use crate::history::History;
+use crate::history::MessageId;
+use crate::history::Phase;
+use rgroups_core::OpResult;
+use rgroups_core::Pool;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
+use rgroups_core::View;
+use rgroups_core::ViewId;
 use rgroups_core::services::rpc::MemberResponse;
-use rgroups_core::stack::app::{SendRefusal, SyncEnd};
-use rgroups_core::{OpResult, Pool, Trace, Uuid, View, ViewId};
+use rgroups_core::stack::app::SendRefusal;
+use rgroups_core::stack::app::SyncEnd;
 use std::fmt::Write;
 
 /// The running hash of a transcript, and its lines if they are kept.

@@ -5,9 +5,9 @@
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
-use rgroups_sim::swarm::{
-    Profile, Task, {self},
-};
+use rgroups_sim::swarm::Profile;
+use rgroups_sim::swarm::Task;
+use rgroups_sim::swarm::{self};
 
 /// Seeds that a mutant may survive.
 const SEEDS: u64 = 500;

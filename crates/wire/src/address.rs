@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 use core::fmt;
-use core::net::{IpAddr, SocketAddr};
+use core::net::IpAddr;
+use core::net::SocketAddr;
 
 /// The identity of one incarnation of a member: 128 bits, ordered as Java orders them (both halves
 /// signed), so that Rust and Java members elect alike.

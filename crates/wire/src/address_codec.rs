@@ -11,15 +11,27 @@
 //!
 //! Matches `Util.writeAddress` and the `writeTo` of each class.
 
-use crate::address::{Address, ExtendedUuid, FlagsUuid, IpAddress, SiteMaster, SiteUuid, Uuid};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address::Address;
+use crate::address::ExtendedUuid;
+use crate::address::FlagsUuid;
+use crate::address::IpAddress;
+use crate::address::SiteMaster;
+use crate::address::SiteUuid;
+use crate::address::Uuid;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use core::net::IpAddr;
+use core::net::Ipv4Addr;
+use core::net::Ipv6Addr;
 
 const NULL: u8 = 0x01;
 pub(crate) const UUID: u8 = 0x02;

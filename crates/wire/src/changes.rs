@@ -2,9 +2,13 @@
 //! sides have, or since nothing. Equal changes are written once and repeated by an id that means
 //! something in this list only, so no message is needed to read another one.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::digest::SeqnoPair;
 use crate::error::DecodeErrorKind;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -2,10 +2,16 @@
 //! empty itself (WIRE §23). The payload of a BytesMessage: one byte says whether it is a request or
 //! a response, one which. Matches `COUNTER.requestToBuffer` and `COUNTER.responseToBuffer`.
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -1,9 +1,14 @@
 //! Digests: per member the highest delivered and highest received sequence number (WIRE §8.5),
 //! and lists of missing numbers (§8.7).
 
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::address_codec::MIN_ADDRESS;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec;
 use alloc::vec::Vec;
 

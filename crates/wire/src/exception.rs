@@ -1,9 +1,13 @@
 //! Exceptions as JGroups writes them (WIRE §9.5): the payload of a failed state transfer. They are
 //! text to be shown; nothing is ever instantiated from them.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;

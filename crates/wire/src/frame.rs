@@ -1,10 +1,19 @@
 //! Packets: what one datagram or one TCP frame holds (WIRE §5.1).
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Counter;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Message;
+use crate::Reader;
+use crate::Version;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::error::DecodeErrorKind;
 use crate::message_codec::decode_messages;
 use crate::primitive::WriteExt;
-use crate::{Address, Counter, Decode, Decoded, Encode, Message, Reader, Version, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -2,11 +2,25 @@
 //! any bytes, must not panic, and checks that a value which was read is read again from its own
 //! encoding.
 
-use crate::tcp::{StreamDecoder, StreamItem};
-use crate::{
-    CounterPayload, Decode, Decoded, Encode, Exception, Frame, Header, JoinRsp, Message,
-    MethodCall, PingData, ProtId, Reader, StablePayload, Value, View, ViewDigest,
-};
+use crate::CounterPayload;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Exception;
+use crate::Frame;
+use crate::Header;
+use crate::JoinRsp;
+use crate::Message;
+use crate::MethodCall;
+use crate::PingData;
+use crate::ProtId;
+use crate::Reader;
+use crate::StablePayload;
+use crate::Value;
+use crate::View;
+use crate::ViewDigest;
+use crate::tcp::StreamDecoder;
+use crate::tcp::StreamItem;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt::Debug;

@@ -1,6 +1,7 @@
 //! The headers of one message: a short list in insertion order, as Java keeps them.
 
-use crate::{Header, ProtId};
+use crate::Header;
+use crate::ProtId;
 use smallvec::SmallVec;
 
 /// At most one header per protocol. Two fit without an allocation: those of a reliable

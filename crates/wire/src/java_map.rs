@@ -3,14 +3,24 @@
 //! those of [`Value`] that Java has a class for: null, the boxed numbers, boolean, character, strings
 //! and byte arrays. Anything else is an error; nothing is ever instantiated from what is read.
 
+use crate::Decoded;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::java_stream::{
-    ARRAY, CLASS_DESCRIPTION, END, FIRST_HANDLE, NULL, OBJECT, REFERENCE, SERIALIZABLE, STREAM,
-    STRING, WRITES_ITSELF,
-};
+use crate::java_stream::ARRAY;
+use crate::java_stream::CLASS_DESCRIPTION;
+use crate::java_stream::END;
+use crate::java_stream::FIRST_HANDLE;
+use crate::java_stream::NULL;
+use crate::java_stream::OBJECT;
+use crate::java_stream::REFERENCE;
+use crate::java_stream::SERIALIZABLE;
+use crate::java_stream::STREAM;
+use crate::java_stream::STRING;
+use crate::java_stream::WRITES_ITSELF;
 use crate::object::Value;
-use crate::primitive::{WriteExt, decode_utf};
-use crate::{Decoded, Reader, Writer};
+use crate::primitive::WriteExt;
+use crate::primitive::decode_utf;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -371,8 +381,9 @@ impl Objects {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::format;
     use alloc::string::ToString;
-    use alloc::{format, vec};
+    use alloc::vec;
 
     /// What every map of Java 17 begins with, up to its threshold.
     const HEAD: &str = "aced0005737200116a6176612e7574696c2e486173684d61700507dac1c31660d1030002460\

@@ -1,10 +1,14 @@
 //! The answer to a request to join (WIRE §17.2): the payload of GMS JOIN_RSP.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::digest::RefDigest;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
 use crate::view::View;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 
 /// What the coordinator answers a joiner: a view and the digest that belongs to it, or the reason

@@ -2,12 +2,24 @@
 //! Wireshark is written from this table; that it agrees with the codecs is tested with every header
 //! of the vectors and captures.
 
+use crate::Body;
+use crate::Decoded;
+use crate::ProtId;
+use crate::Reader;
 use crate::error::DecodeErrorKind;
-use crate::header::{
-    CorrelatorKind, EncryptKind, FcHeader, FdSock2Kind, GmsKind, PingKind, RsvpKind, SequencerKind,
-    StableKind, StateTransferKind, StreamingKind, VerifyKind, class,
-};
-use crate::{Body, Decoded, ProtId, Reader};
+use crate::header::CorrelatorKind;
+use crate::header::EncryptKind;
+use crate::header::FcHeader;
+use crate::header::FdSock2Kind;
+use crate::header::GmsKind;
+use crate::header::PingKind;
+use crate::header::RsvpKind;
+use crate::header::SequencerKind;
+use crate::header::StableKind;
+use crate::header::StateTransferKind;
+use crate::header::StreamingKind;
+use crate::header::VerifyKind;
+use crate::header::class;
 
 /// The body of one class of headers.
 #[derive(Clone, Copy, Debug)]
@@ -106,10 +118,27 @@ macro_rules! layouts {
     };
 }
 
-use Form::{
-    Addr, Addrs, Astr, Bool, Buf, Cint, Clong, Counted, Digest, Headers, I32, I64, IpBody, List,
-    MergeId, Opt, Str, Token, U8, U16, ViewId,
-};
+use Form::Addr;
+use Form::Addrs;
+use Form::Astr;
+use Form::Bool;
+use Form::Buf;
+use Form::Cint;
+use Form::Clong;
+use Form::Counted;
+use Form::Digest;
+use Form::Headers;
+use Form::I32;
+use Form::I64;
+use Form::IpBody;
+use Form::List;
+use Form::MergeId;
+use Form::Opt;
+use Form::Str;
+use Form::Token;
+use Form::U8;
+use Form::U16;
+use Form::ViewId;
 
 const NAKACK: Names =
     &[(1, "MSG"), (2, "XMIT_REQ"), (3, "XMIT_RSP"), (4, "HIGHEST_SEQNO"), (5, "ACK")];

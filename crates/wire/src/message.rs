@@ -1,6 +1,10 @@
 //! Messages (WIRE §6): destination, source, flags, headers, and a body of one of eight kinds.
 
-use crate::{Address, Flags, Headers, Hints, Object};
+use crate::Address;
+use crate::Flags;
+use crate::Headers;
+use crate::Hints;
+use crate::Object;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;

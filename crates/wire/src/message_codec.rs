@@ -12,13 +12,23 @@
 //!
 //! Matches `BaseMessage.writeTo` and `writeToNoAddrs`, and `writePayload` of each message class.
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Body;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Flags;
+use crate::Header;
+use crate::Headers;
+use crate::Message;
+use crate::Object;
+use crate::ProtId;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{
-    Address, Body, Decode, Decoded, Encode, Flags, Header, Headers, Message, Object, ProtId,
-    Reader, Writer,
-};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 

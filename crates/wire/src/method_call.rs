@@ -1,9 +1,14 @@
 //! Calls of methods by name or number, as JGroups' RpcDispatcher sends them (WIRE §30.2).
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::{Object, Value};
+use crate::object::Object;
+use crate::object::Value;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;

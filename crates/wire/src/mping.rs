@@ -1,7 +1,10 @@
 //! The datagrams of MPING (WIRE §5.7): a bare BytesMessage, without version, packet flags or type
 //! id, on a multicast group of its own.
 
-use crate::{Decoded, Message, Reader, Writer};
+use crate::Decoded;
+use crate::Message;
+use crate::Reader;
+use crate::Writer;
 use bytes::Bytes;
 
 /// The type id that every MPING datagram has and none carries.

@@ -1,6 +1,10 @@
 //! Typed objects: what an ObjectMessage carries, and values in JGroups' own encodings (WIRE §9).
 
-use crate::{Address, Digest, SeqnoList, View, ViewId};
+use crate::Address;
+use crate::Digest;
+use crate::SeqnoList;
+use crate::View;
+use crate::ViewId;
 use alloc::string::String;
 use bytes::Bytes;
 

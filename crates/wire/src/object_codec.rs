@@ -6,10 +6,20 @@
 //! | 2 | magic id of the class |
 //! | … | body of that class; no length, so the class must be known |
 
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Digest;
+use crate::Encode;
+use crate::Reader;
+use crate::SeqnoList;
+use crate::View;
+use crate::ViewId;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::{Object, Value};
+use crate::object::Object;
+use crate::object::Value;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Digest, Encode, Reader, SeqnoList, View, ViewId, Writer};
 use bytes::Bytes;
 
 impl Object {

@@ -1,11 +1,20 @@
 //! What discovery says of a member (WIRE §10.2).
 
-use crate::address_codec::{
-    decode_addr, decode_addrs, decode_ip_addr, encode_addr, encode_addrs, encode_ip_addr,
-};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::IpAddress;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::decode_addrs;
+use crate::address_codec::decode_ip_addr;
+use crate::address_codec::encode_addr;
+use crate::address_codec::encode_addrs;
+use crate::address_codec::encode_ip_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, IpAddress, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 

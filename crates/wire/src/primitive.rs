@@ -5,9 +5,11 @@
 //! name of more than 32,767) is cut at a character, so the bytes that follow stay readable.
 //! Reading never allocates before the length was checked against the bytes that are there.
 
+use crate::Decoded;
+use crate::Reader;
+use crate::Writer;
 use crate::digest::SeqnoPair;
 use crate::error::DecodeErrorKind;
-use crate::{Decoded, Reader, Writer};
 use alloc::string::String;
 use bytes::Bytes;
 

@@ -1,7 +1,8 @@
 //! A cursor over a shared buffer. Payloads come out as slices of that buffer, never as copies;
 //! every length is checked against the bytes that remain before anything is allocated.
 
-use crate::error::{DecodeError, DecodeErrorKind};
+use crate::error::DecodeError;
+use crate::error::DecodeErrorKind;
 use bytes::Bytes;
 
 /// How deep messages and objects may nest (composite and batch messages, wrapped objects).

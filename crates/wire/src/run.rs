@@ -3,13 +3,22 @@
 //! is built and taken apart by itself. The bytes are those of any other list of messages
 //! ([`crate::Frame`]); whatever is not exactly of this form is no row.
 
-use crate::address_codec::{decode_addr, encode_addr};
-use crate::header::{NakAckHeader, class};
+use crate::Address;
+use crate::Counter;
+use crate::Header;
+use crate::MAX_MESSAGES;
+use crate::ProtId;
+use crate::Reader;
+use crate::Uuid;
+use crate::Version;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
+use crate::header::NakAckHeader;
+use crate::header::class;
 use crate::primitive::WriteExt;
-use crate::wrapped::{
-    Wrapped, {self},
-};
-use crate::{Address, Counter, Header, MAX_MESSAGES, ProtId, Reader, Uuid, Version, Writer};
+use crate::wrapped::Wrapped;
+use crate::wrapped::{self};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -1,17 +1,29 @@
 //! Packets as text: a tree for people who look at traffic, and one line for traces. Everything a
 //! peer chose is escaped, so its text cannot steer a terminal.
 
-use crate::header::{GmsKind, Header};
-use crate::{
-    Address, Body, Decode, Flags, Frame, FrameBody, JoinRsp, Message, PingData, ProtId, Reader,
-    StablePayload, View, ViewDigest, ViewId,
-};
+use crate::Address;
+use crate::Body;
+use crate::Decode;
+use crate::Flags;
+use crate::Frame;
+use crate::FrameBody;
+use crate::JoinRsp;
+use crate::Message;
+use crate::PingData;
+use crate::ProtId;
+use crate::Reader;
+use crate::StablePayload;
+use crate::View;
+use crate::ViewDigest;
+use crate::ViewId;
+use crate::header::GmsKind;
+use crate::header::Header;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use bytes::Bytes;
-use core::fmt::{
-    Write, {self},
-};
+use core::fmt::Write;
+use core::fmt::{self};
 
 /// How many bytes of a payload are shown.
 const EXCERPT: usize = 64;

@@ -3,9 +3,15 @@
 //! byte says what it is: this is the one place where these numbers are given out. A layout that
 //! changes gets a new number; a number that a receiver does not know is dropped there, and counted.
 
-use crate::changes::{Changes, read_varint, varint};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::changes::Changes;
+use crate::changes::read_varint;
+use crate::changes::varint;
 use crate::error::DecodeErrorKind;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// What the first byte of a payload says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

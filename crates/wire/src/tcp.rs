@@ -6,15 +6,25 @@
 //! is wrong is an error at the first byte that shows it; the connection is then good for nothing
 //! but closing.
 
-use crate::error::{DecodeError, DecodeErrorKind};
+use crate::Address;
+use crate::Body;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Header;
+use crate::IpAddress;
+use crate::Message;
+use crate::ProtId;
+use crate::Reader;
+use crate::Version;
+use crate::Writer;
+use crate::error::DecodeError;
+use crate::error::DecodeErrorKind;
 use crate::header::FdSock2Header;
-use crate::{
-    Address, Body, Decode, Decoded, Encode, Header, IpAddress, Message, ProtId, Reader, Version,
-    Writer,
-};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 
 /// The first bytes of a connection.
 pub const COOKIE: &[u8; 4] = b"bela";

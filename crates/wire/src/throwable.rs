@@ -3,10 +3,17 @@
 //! and reading class and text of one to show them. Nothing is ever instantiated from what is read.
 
 use crate::Reader;
-use crate::java_stream::{
-    ARRAY, CLASS_DESCRIPTION, END, FIRST_HANDLE, NULL, OBJECT, REFERENCE, SERIALIZABLE, STREAM,
-    STRING, WRITES_ITSELF,
-};
+use crate::java_stream::ARRAY;
+use crate::java_stream::CLASS_DESCRIPTION;
+use crate::java_stream::END;
+use crate::java_stream::FIRST_HANDLE;
+use crate::java_stream::NULL;
+use crate::java_stream::OBJECT;
+use crate::java_stream::REFERENCE;
+use crate::java_stream::SERIALIZABLE;
+use crate::java_stream::STREAM;
+use crate::java_stream::STRING;
+use crate::java_stream::WRITES_ITSELF;
 use crate::primitive::WriteExt;
 use alloc::string::String;
 use alloc::vec::Vec;

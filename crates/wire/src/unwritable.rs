@@ -1,10 +1,16 @@
 //! What can be put into a message and has no place in the format. Encoders cannot fail, so whoever takes
 //! something of an application asks here first.
 
+use crate::Body;
+use crate::MAX_MESSAGES;
+use crate::Method;
+use crate::MethodCall;
+use crate::Object;
+use crate::Value;
 use crate::message_codec::FIRST_USER_TYPE;
-use crate::primitive::{MAX_UTF, utf_len};
+use crate::primitive::MAX_UTF;
+use crate::primitive::utf_len;
 use crate::reader::MAX_DEPTH;
-use crate::{Body, MAX_MESSAGES, Method, MethodCall, Object, Value};
 use core::fmt;
 
 /// The list of a packet takes a level, and so does an object.

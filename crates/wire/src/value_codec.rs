@@ -21,10 +21,13 @@
 //! Matches `Util.objectToBuffer` and `Util.objectToStream`. The tags of primitive types are read
 //! as those of their boxed types, which is what Java writes.
 
+use crate::Decoded;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::{Object, Value};
+use crate::object::Object;
+use crate::object::Value;
 use crate::primitive::WriteExt;
-use crate::{Decoded, Reader, Writer};
 use bytes::Bytes;
 
 const STREAMABLE: u8 = 50;

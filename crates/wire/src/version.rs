@@ -1,6 +1,10 @@
 //! The version in front of every packet (WIRE §4).
 
-use crate::{Decode, Decoded, Encode, Reader, Writer};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 
 /// A JGroups version: major 5 bits, minor 5 bits, micro 6 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,9 +1,15 @@
 //! Views: who is in the group, in which order (WIRE §8.1–8.4, 8.6).
 
-use crate::address_codec::{decode_addrs, encode_addrs};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addrs;
+use crate::address_codec::encode_addrs;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec::Vec;
 
 /// The name of a view: a number that grows, and who created it.

@@ -1,9 +1,15 @@
 //! A view and a digest, each optional (WIRE §17.3): the payload of most GMS messages.
 
-use crate::digest::{Digest, RefDigest};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::digest::Digest;
+use crate::digest::RefDigest;
 use crate::error::DecodeErrorKind;
-use crate::view::{DeltaView, View};
-use crate::{Decode, Decoded, Encode, Reader, Writer};
+use crate::view::DeltaView;
+use crate::view::View;
 
 /// A view, a digest, or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,10 +9,17 @@
 //! | 5, clong, 1 | SEQUENCER's: WRAPPED_BCAST, the sender's number, no flush_ack |
 //! | 4, … | the payload, which is not empty |
 
-use crate::header::{SequencerHeader, SequencerKind, class};
+use crate::Encode;
+use crate::Header;
+use crate::ProtId;
+use crate::Uuid;
+use crate::Writer;
+use crate::address_codec;
+use crate::header::SequencerHeader;
+use crate::header::SequencerKind;
+use crate::header::class;
 use crate::primitive::WriteExt;
 use crate::run::number;
-use crate::{Encode, Header, ProtId, Uuid, Writer, address_codec};
 
 const BEFORE_SENDER: [u8; 6] = [0, 0, 2, 0, 0, address_codec::UUID];
 const ONE_HEADER: [u8; 2] = [0, 1];

@@ -2,7 +2,8 @@
 //! is what the counter says, so sizes and bytes cannot disagree.
 
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 
 /// A sink for encoded bytes.
 pub trait Writer {

@@ -5,11 +5,20 @@
 mod common;
 
 use bytes::Bytes;
-use common::{Vector, own_vectors, reencode, vectors};
-use rgroups_wire::{DecodeErrorKind, Reader, View, fuzzing};
-use std::alloc::{GlobalAlloc, Layout, System};
+use common::Vector;
+use common::own_vectors;
+use common::reencode;
+use common::vectors;
+use rgroups_wire::DecodeErrorKind;
+use rgroups_wire::Reader;
+use rgroups_wire::View;
+use rgroups_wire::fuzzing;
+use std::alloc::GlobalAlloc;
+use std::alloc::Layout;
+use std::alloc::System;
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 /// Counts what this thread has allocated and not freed, and the highest count since the last reset.
 struct Counting;

@@ -12,7 +12,8 @@ mod views;
 use crate::history::History;
 use crate::record::Send;
 use crate::scenario::Ordering;
-pub(crate) use report::{Report, Rule};
+pub(crate) use report::Report;
+pub(crate) use report::Rule;
 use rgroups::Flags;
 
 /// Applies every safety rule to `history`.

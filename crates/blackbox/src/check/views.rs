@@ -1,6 +1,7 @@
 //! The membership guarantees.
 
-use super::{Report, Rule};
+use super::Report;
+use super::Rule;
 use crate::history::History;
 use std::collections::BTreeMap;
 

@@ -4,13 +4,18 @@
 //! left behind even if the test is killed.
 
 use super::HOSTS;
-use anyhow::{Context, Result, ensure};
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::ensure;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
-use std::io::{Read, Write};
+use std::io::Read;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
+use std::process::Command;
+use std::process::Stdio;
 
 pub(super) fn ip(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 9, 0, host as u8 + 1)

@@ -1,7 +1,9 @@
 //! Options of `request` and `serve`.
 
-use super::{JoinArgs, duration};
-use clap::{Args, ValueEnum};
+use super::JoinArgs;
+use super::duration;
+use clap::Args;
+use clap::ValueEnum;
 use rgroups::rpc::Wait;
 use std::time::Duration;
 

@@ -7,20 +7,51 @@ mod sim;
 mod stack;
 mod up;
 
-pub(crate) use bench::{
-    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Level, McastArgs,
-    MulticastOrder, Other, Peer, RpcArgs, TableArgs, TeamArgs,
-};
-pub(crate) use calls::{Awaited, MapArgs, MapVerb, RequestArgs, ServeArgs};
-pub(crate) use objects::{
-    CounterAction, CounterArgs, LeaderArgs, LockAction, LockArgs, LockRunArgs, LockShowArgs,
-};
-pub(crate) use sim::{SimAction, SimArgs, SimShape};
-pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackForm};
-pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
+pub(crate) use bench::BenchAction;
+pub(crate) use bench::BenchArgs;
+pub(crate) use bench::BenchMemberArgs;
+pub(crate) use bench::CallArgs;
+pub(crate) use bench::ChangeArgs;
+pub(crate) use bench::IdleArgs;
+pub(crate) use bench::Level;
+pub(crate) use bench::McastArgs;
+pub(crate) use bench::MulticastOrder;
+pub(crate) use bench::Other;
+pub(crate) use bench::Peer;
+pub(crate) use bench::RpcArgs;
+pub(crate) use bench::TableArgs;
+pub(crate) use bench::TeamArgs;
+pub(crate) use calls::Awaited;
+pub(crate) use calls::MapArgs;
+pub(crate) use calls::MapVerb;
+pub(crate) use calls::RequestArgs;
+pub(crate) use calls::ServeArgs;
+pub(crate) use objects::CounterAction;
+pub(crate) use objects::CounterArgs;
+pub(crate) use objects::LeaderArgs;
+pub(crate) use objects::LockAction;
+pub(crate) use objects::LockArgs;
+pub(crate) use objects::LockRunArgs;
+pub(crate) use objects::LockShowArgs;
+pub(crate) use sim::SimAction;
+pub(crate) use sim::SimArgs;
+pub(crate) use sim::SimShape;
+pub(crate) use stack::ConfigAction;
+pub(crate) use stack::ConfigArgs;
+pub(crate) use stack::StackArgs;
+pub(crate) use stack::StackForm;
+pub(crate) use up::UpAction;
+pub(crate) use up::UpArgs;
+pub(crate) use up::UpCtlArgs;
+pub(crate) use up::UpMemberArgs;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use clap::Args;
+use clap::Parser;
+use clap::Subcommand;
+use clap::ValueEnum;
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
 //! Options of `counter`, `lock` and `leader`.
 
-use super::{JoinArgs, duration};
-use clap::{Args, Subcommand, ValueEnum};
+use super::JoinArgs;
+use super::duration;
+use clap::Args;
+use clap::Subcommand;
+use clap::ValueEnum;
 use std::time::Duration;
 
 #[derive(Debug, Args)]

@@ -1,7 +1,8 @@
 //! Arguments of `sim`.
 
 use super::duration;
-use clap::{Args, Subcommand};
+use clap::Args;
+use clap::Subcommand;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,7 +1,12 @@
 //! Arguments about stacks: which one is used, and the command `config`.
 
-use super::{Cli, Command, LockAction, StateAction};
-use clap::{Args, Subcommand, ValueEnum};
+use super::Cli;
+use super::Command;
+use super::LockAction;
+use super::StateAction;
+use clap::Args;
+use clap::Subcommand;
+use clap::ValueEnum;
 use std::net::SocketAddr;
 
 /// Which stack, and what comes on top of it.

@@ -1,7 +1,10 @@
 //! The arguments of `up` and `up-ctl`.
 
-use super::{StackArgs, Transport, duration};
-use clap::{Args, Subcommand};
+use super::StackArgs;
+use super::Transport;
+use super::duration;
+use clap::Args;
+use clap::Subcommand;
 use std::net::SocketAddr;
 use std::time::Duration;
 

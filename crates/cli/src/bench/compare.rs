@@ -2,7 +2,8 @@
 
 use crate::failure::Failure;
 use crate::output;
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::json;
 use std::path::Path;
 
 /// What is compared: its name among the medians, and whether more is better.

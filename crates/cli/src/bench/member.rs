@@ -1,15 +1,33 @@
 //! A member of a group in a process of its own: joins, waits for the others, and then sends and
 //! receives rounds.
 
-use super::load::{Figures, Intake, Order, Report, Round, stamp, stamp_last};
+use super::load::Figures;
+use super::load::Intake;
+use super::load::Order;
+use super::load::Report;
+use super::load::Round;
+use super::load::stamp;
+use super::load::stamp_last;
 use super::machine;
-use super::process::{orders, tell};
+use super::process::orders;
+use super::process::tell;
 use super::team::in_order;
-use crate::args::{BenchMemberArgs, Transport};
-use crate::{join, members};
-use bytes::{Bytes, BytesMut};
-use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Event, Events, Message};
-use std::time::{Duration, Instant};
+use crate::args::BenchMemberArgs;
+use crate::args::Transport;
+use crate::join;
+use crate::members;
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups::Address;
+use rgroups::Channel;
+use rgroups::ChannelBuilder;
+use rgroups::Config;
+use rgroups::ConfigError;
+use rgroups::Event;
+use rgroups::Events;
+use rgroups::Message;
+use std::time::Duration;
+use std::time::Instant;
 
 /// Events taken at once.
 const BATCH: usize = 512;

@@ -1,11 +1,12 @@
 //! From the figures of processes to a result.
 
-use super::beside::{
-    Named, {self},
-};
-use super::load::{Figures, histogram};
+use super::beside::Named;
+use super::beside::{self};
+use super::load::Figures;
+use super::load::histogram;
 use crate::args::McastArgs;
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::json;
 use std::time::Duration;
 
 /// What one round gave.

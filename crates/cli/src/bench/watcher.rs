@@ -1,8 +1,10 @@
 //! A member in a process of its own that tells how long it took to join, and each of its views.
 
-use super::load::{Report, clock};
+use super::load::Report;
+use super::load::clock;
 use super::member::builder;
-use super::process::{orders, tell};
+use super::process::orders;
+use super::process::tell;
 use crate::args::BenchMemberArgs;
 use rgroups::Event;
 use std::time::Instant;

@@ -2,7 +2,8 @@
 
 use crate::failure::Failure;
 use crate::output;
-use rgroups::{Config, Setting};
+use rgroups::Config;
+use rgroups::Setting;
 use serde_json::json;
 
 /// Attributes that all members must have alike, and what happens otherwise.

@@ -2,11 +2,20 @@
 
 mod diff;
 
-use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackForm};
-use crate::failure::{Failure, finding};
-use crate::{join, output};
+use crate::args::ConfigAction;
+use crate::args::ConfigArgs;
+use crate::args::StackArgs;
+use crate::args::StackForm;
+use crate::failure::Failure;
+use crate::failure::finding;
+use crate::join;
+use crate::output;
+use rgroups::Config;
+use rgroups::ConfigError;
+use rgroups::ConfigReport;
+use rgroups::Setting;
+use rgroups::Severity;
 use rgroups::core::plan::ProtocolConfig;
-use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity};
 use serde_json::json;
 
 /// The stack when none is named.

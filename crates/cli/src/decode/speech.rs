@@ -1,9 +1,18 @@
 //! What bytes say: which of the forms of JGroups they are.
 
 use bytes::Bytes;
+use rgroups_wire::Body;
+use rgroups_wire::Decode;
+use rgroups_wire::DecodeError;
+use rgroups_wire::Frame;
+use rgroups_wire::Header;
+use rgroups_wire::Message;
+use rgroups_wire::ProtId;
+use rgroups_wire::Version;
 use rgroups_wire::error::DecodeErrorKind;
-use rgroups_wire::tcp::{FdSock2Frame, Handshake};
-use rgroups_wire::{Body, Decode, DecodeError, Frame, Header, Message, ProtId, Version, mping};
+use rgroups_wire::mping;
+use rgroups_wire::tcp::FdSock2Frame;
+use rgroups_wire::tcp::Handshake;
 use std::net::SocketAddr;
 
 /// One thing that was said.

@@ -2,9 +2,16 @@
 //! ids, header classes with their layouts, message types and flags. Nothing of them is written down
 //! a second time here.
 
+use rgroups_wire::Body;
+use rgroups_wire::Flags;
+use rgroups_wire::ProtId;
+use rgroups_wire::Version;
 use rgroups_wire::header::class;
-use rgroups_wire::layout::{Field, Form, LAYOUTS, Names, When};
-use rgroups_wire::{Body, Flags, ProtId, Version};
+use rgroups_wire::layout::Field;
+use rgroups_wire::layout::Form;
+use rgroups_wire::layout::LAYOUTS;
+use rgroups_wire::layout::Names;
+use rgroups_wire::layout::When;
 use std::fmt::Write;
 
 /// What does not depend on the tables: how they are read, and what is shown.

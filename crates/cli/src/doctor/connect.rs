@@ -1,14 +1,25 @@
 //! Asking members over TCP: who listens at an address, and what they are.
 
-use super::talk::{Heard, Voice};
+use super::talk::Heard;
+use super::talk::Voice;
 use bytes::Bytes;
-use rgroups_wire::tcp::{
-    Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
-};
-use rgroups_wire::{Encode, IpAddress, ProtId, Version};
-use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use rgroups_wire::Encode;
+use rgroups_wire::IpAddress;
+use rgroups_wire::ProtId;
+use rgroups_wire::Version;
+use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::StreamDecoder;
+use rgroups_wire::tcp::StreamItem;
+use rgroups_wire::tcp::encode_frame_length;
+use rgroups_wire::tcp::encode_graceful_close;
+use std::io::ErrorKind;
+use std::io::Read;
+use std::io::Write;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::net::TcpStream;
+use std::time::Duration;
+use std::time::Instant;
 
 /// Connecting within a network takes less; beyond it nobody would want a member.
 const CONNECT: Duration = Duration::from_secs(1);

@@ -13,13 +13,19 @@ use crate::args::DoctorArgs;
 use crate::failure::Failure;
 use crate::output::escaped;
 use connect::There;
-use finding::{Finding, Findings, Kind};
-use rgroups::{BindChoice, Config};
+use finding::Finding;
+use finding::Findings;
+use finding::Kind;
+use rgroups::BindChoice;
+use rgroups::Config;
 use rgroups_wire::Version;
-use settings::{Settings, Transport};
+use settings::Settings;
+use settings::Transport;
 use std::net::SocketAddr;
 use std::time::Duration;
-use talk::{Heard, Peer, Traffic};
+use talk::Heard;
+use talk::Peer;
+use talk::Traffic;
 
 /// Exit code when something does not work.
 const FOUND_SOMETHING: u8 = 6;

@@ -1,7 +1,11 @@
 //! What a configuration says about the network, as far as the doctor looks at it.
 
-use rgroups::{Config, Setting};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use rgroups::Config;
+use rgroups::Setting;
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// The effective values.

@@ -1,6 +1,7 @@
 //! Answers of diagnostics handlers, taken apart as far as they have a form.
 
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::json;
 use std::net::SocketAddr;
 
 /// An answer.

@@ -10,18 +10,27 @@ mod sink;
 mod stop;
 
 use crate::args::RecvArgs;
+use crate::confirmation;
 use crate::failure::Failure;
+use crate::join;
+use crate::output;
 use crate::totals::Totals;
-use crate::{confirmation, join, output};
 use bytes::Bytes;
 use pace::Pace;
 use printer::Printer;
-use rgroups::{Address, Channel, Event, Events, Message};
-use std::collections::{BTreeMap, BTreeSet};
+use rgroups::Address;
+use rgroups::Channel;
+use rgroups::Event;
+use rgroups::Events;
+use rgroups::Message;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
-use stop::{Reason, Stop};
-use tokio::time::{Instant, timeout_at};
+use stop::Reason;
+use stop::Stop;
+use tokio::time::Instant;
+use tokio::time::timeout_at;
 
 /// The largest number of events that are written together.
 const BATCH: usize = 256;

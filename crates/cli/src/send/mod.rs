@@ -9,11 +9,15 @@ mod tracker;
 
 use crate::args::SendArgs;
 use crate::failure::Failure;
-use crate::signals::{Signals, leave};
+use crate::join;
+use crate::members;
+use crate::signals::Signals;
+use crate::signals::leave;
 use crate::totals::Totals;
-use crate::{join, members};
 use input::Input;
-use rgroups::{Channel, Message, SendError};
+use rgroups::Channel;
+use rgroups::Message;
+use rgroups::SendError;
 use std::time::Instant;
 use summary::Summary;
 use tracker::Tracker;

@@ -3,8 +3,10 @@
 use super::output;
 use crate::failure::Failure;
 use rgroups_sim::oracle::floors::Floors;
-use rgroups_sim::oracle::tally::{Counts, Tally};
-use serde_json::{Value, json};
+use rgroups_sim::oracle::tally::Counts;
+use rgroups_sim::oracle::tally::Tally;
+use serde_json::Value;
+use serde_json::json;
 use std::path::Path;
 
 /// Reads the file given to `--floors`.

@@ -6,20 +6,30 @@ mod replay;
 mod scale;
 mod small;
 
-use crate::args::{SimAction, SimArgs, SimShape};
+use crate::args::SimAction;
+use crate::args::SimArgs;
+use crate::args::SimShape;
 use crate::failure::Failure;
 use crate::output;
-use rgroups_sim::explore::{
-    Found, Limits, Situation, Victim, {self},
-};
+use rgroups_sim::explore::Found;
+use rgroups_sim::explore::Limits;
+use rgroups_sim::explore::Situation;
+use rgroups_sim::explore::Victim;
+use rgroups_sim::explore::{self};
 use rgroups_sim::script;
-use rgroups_sim::swarm::{
-    Feature, Generator, Outcome, Profile, Selection, Tasks, {self},
-};
+use rgroups_sim::swarm::Feature;
+use rgroups_sim::swarm::Generator;
+use rgroups_sim::swarm::Outcome;
+use rgroups_sim::swarm::Profile;
+use rgroups_sim::swarm::Selection;
+use rgroups_sim::swarm::Tasks;
+use rgroups_sim::swarm::{self};
 use serde_json::json;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::time::Instant;
 
 /// Progress is told each time so many seeds are done.
 const TELL_EVERY: u64 = 100;

@@ -1,9 +1,13 @@
 //! `sim replay`.
 
-use super::{Failure, output, report};
-use rgroups_sim::swarm::{
-    Configuration, Generator, Selection, Tasks, {self},
-};
+use super::Failure;
+use super::output;
+use super::report;
+use rgroups_sim::swarm::Configuration;
+use rgroups_sim::swarm::Generator;
+use rgroups_sim::swarm::Selection;
+use rgroups_sim::swarm::Tasks;
+use rgroups_sim::swarm::{self};
 use serde_json::json;
 use std::path::Path;
 

@@ -1,10 +1,11 @@
 //! `sim scale`: tables for people (and documents), or objects.
 
 use super::output;
-use rgroups_sim::scale::{
-    Measured, Medium, {self},
-};
-use serde_json::{Value, json};
+use rgroups_sim::scale::Measured;
+use rgroups_sim::scale::Medium;
+use rgroups_sim::scale::{self};
+use serde_json::Value;
+use serde_json::json;
 
 /// Exit code 6: a group did not come together.
 pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u8 {

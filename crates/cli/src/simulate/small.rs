@@ -1,9 +1,9 @@
 //! `sim shrink`.
 
-use super::{Failure, output};
-use rgroups_sim::swarm::{
-    Task, {self},
-};
+use super::Failure;
+use super::output;
+use rgroups_sim::swarm::Task;
+use rgroups_sim::swarm::{self};
 use serde_json::json;
 use std::time::Duration;
 

@@ -6,7 +6,8 @@ pub(crate) mod host;
 pub(crate) mod member;
 pub(crate) mod parent;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use serde::Serialize;
 use std::net::SocketAddr;
 
 /// What a member is told.

@@ -1,6 +1,7 @@
 //! The classes, what a behaviour is, and those of membership.
 
-use Shown::{By, InPart};
+use Shown::By;
+use Shown::InPart;
 
 /// What shows a behaviour.
 #[derive(Clone, Copy)]

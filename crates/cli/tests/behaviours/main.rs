@@ -14,7 +14,9 @@ mod rpc;
 mod shared;
 mod sources;
 
-use catalogue::{Behaviour, Class, Shown};
+use catalogue::Behaviour;
+use catalogue::Class;
+use catalogue::Shown;
 use sources::Sources;
 use std::fmt::Write as _;
 use std::path::PathBuf;

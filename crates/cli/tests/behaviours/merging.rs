@@ -1,7 +1,9 @@
 //! Merges, state transfer and stability.
 
-use crate::catalogue::Shown::{By, InPart};
-use crate::catalogue::{Behaviour, row};
+use crate::catalogue::Behaviour;
+use crate::catalogue::Shown::By;
+use crate::catalogue::Shown::InPart;
+use crate::catalogue::row;
 
 pub(crate) const MERGE: &[Behaviour] = &[
     row(

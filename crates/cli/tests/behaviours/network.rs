@@ -1,7 +1,10 @@
 //! Concurrency, discovery and the network around the group.
 
-use crate::catalogue::Shown::{By, InPart, Missing};
-use crate::catalogue::{Behaviour, row};
+use crate::catalogue::Behaviour;
+use crate::catalogue::Shown::By;
+use crate::catalogue::Shown::InPart;
+use crate::catalogue::Shown::Missing;
+use crate::catalogue::row;
 
 pub(crate) const CONCURRENCY: &[Behaviour] = &[
     row(

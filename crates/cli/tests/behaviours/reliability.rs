@@ -1,7 +1,9 @@
 //! Reliability of messages.
 
-use crate::catalogue::Shown::{By, InPart};
-use crate::catalogue::{Behaviour, row};
+use crate::catalogue::Behaviour;
+use crate::catalogue::Shown::By;
+use crate::catalogue::Shown::InPart;
+use crate::catalogue::row;
 
 pub(crate) const RELIABILITY: &[Behaviour] = &[
     row(

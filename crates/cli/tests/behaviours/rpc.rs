@@ -1,7 +1,8 @@
 //! Calls of methods.
 
+use crate::catalogue::Behaviour;
 use crate::catalogue::Shown::By;
-use crate::catalogue::{Behaviour, row};
+use crate::catalogue::row;
 
 pub(crate) const CALLS: &[Behaviour] = &[
     row(

@@ -1,7 +1,8 @@
 //! What members share: locks, counters, and one order.
 
+use crate::catalogue::Behaviour;
 use crate::catalogue::Shown::By;
-use crate::catalogue::{Behaviour, row};
+use crate::catalogue::row;
 
 pub(crate) const LOCKS: &[Behaviour] = &[
     row(

@@ -2,9 +2,12 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 use serde_json::Value;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 const JOIN_WITHIN: Duration = Duration::from_secs(1);
 const NOTICE_WITHIN: Duration = Duration::from_secs(2);

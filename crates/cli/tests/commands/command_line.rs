@@ -2,7 +2,10 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc, run};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
+use common::run;
 
 #[test]
 fn wrong_usage_exits_with_2() {

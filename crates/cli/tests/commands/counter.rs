@@ -2,7 +2,10 @@
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::Ended;
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 
 fn start(net: &Net, name: &str, more: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "tickets"];

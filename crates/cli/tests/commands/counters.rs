@@ -6,11 +6,19 @@
 mod catalogue;
 use crate::common;
 
-use common::{PATIENCE, Proc, run};
-use rgroups::{Channel, Config, Events, Inspection, Message, block_on};
+use common::PATIENCE;
+use common::Proc;
+use common::run;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Events;
+use rgroups::Inspection;
+use rgroups::Message;
+use rgroups::block_on;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 /// Two stacks that together have every layer.

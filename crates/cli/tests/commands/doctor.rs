@@ -1,14 +1,22 @@
 //! `doctor` finds the fault: on the loopback interface with forged traffic, and in networks of
 //! their own where something is broken.
 
-use crate::{common, forge};
+use crate::common;
+use crate::forge;
 
-use common::{Ended, Net, PATIENCE, run};
+use common::Ended;
+use common::Net;
+use common::PATIENCE;
+use common::run;
 use serde_json::Value;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::Ipv4Addr;
+use std::net::TcpListener;
+use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 8, 8, 8);

@@ -7,10 +7,19 @@
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc, names};
-use rgroups::{Channel, Config, Event, Message, block_on};
+use common::Ended;
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
+use common::names;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Event;
+use rgroups::Message;
+use rgroups::block_on;
 use serde_json::Value;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
+use std::net::TcpListener;
 use std::time::Duration;
 
 const MB: u64 = 1_000_000;

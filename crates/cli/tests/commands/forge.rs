@@ -1,14 +1,25 @@
 //! Capture files made by hand, of raw IP packets.
 
 use bytes::Bytes;
-use rgroups_wire::header::{Rtt, TpHeader};
-use rgroups_wire::tcp::{Handshake, encode_frame_length};
-use rgroups_wire::{
-    Address, Body, Encode, Frame, FrameBody, Header, IpAddress, Message, ProtId, Uuid, Version,
-};
+use rgroups_wire::Address;
+use rgroups_wire::Body;
+use rgroups_wire::Encode;
+use rgroups_wire::Frame;
+use rgroups_wire::FrameBody;
+use rgroups_wire::Header;
+use rgroups_wire::IpAddress;
+use rgroups_wire::Message;
+use rgroups_wire::ProtId;
+use rgroups_wire::Uuid;
+use rgroups_wire::Version;
+use rgroups_wire::header::Rtt;
+use rgroups_wire::header::TpHeader;
+use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::encode_frame_length;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
 
 /// A file that is removed at the end.
 #[derive(Debug)]

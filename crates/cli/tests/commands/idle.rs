@@ -2,8 +2,11 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
-use std::time::{Duration, Instant};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
+use std::time::Duration;
+use std::time::Instant;
 
 /// Of one core, for each member.
 const SHARE: f64 = 0.002;

@@ -2,7 +2,9 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 
 #[test]
 fn a_first_member_says_whom_it_looked_for() {

@@ -2,7 +2,9 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 use serde_json::Value;
 
 fn leads(v: &Value, who: &str, me: bool) -> bool {

@@ -2,10 +2,14 @@
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::Ended;
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 use serde_json::Value;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 /// Says its token, and goes on until it reads a line, which is its exit code.
 const HOLDS: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\"}"

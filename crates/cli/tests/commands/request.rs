@@ -2,7 +2,10 @@
 
 use crate::common;
 
-use common::{Ended, Net, PATIENCE, Proc};
+use common::Ended;
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
 use serde_json::Value;
 
 /// The rows of a request, by member.

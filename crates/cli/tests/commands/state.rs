@@ -2,7 +2,8 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE};
+use common::Net;
+use common::PATIENCE;
 use std::path::PathBuf;
 
 const PROTOCOLS: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];

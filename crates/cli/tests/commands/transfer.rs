@@ -2,7 +2,10 @@
 
 use crate::common;
 
-use common::{Net, PATIENCE, Proc, names};
+use common::Net;
+use common::PATIENCE;
+use common::Proc;
+use common::names;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -3,7 +3,8 @@
 //! find bytes that it cannot read, also not what only members of ours say to each other
 //! (docs/wire-extensions.md).
 
-use crate::peer::{PATIENCE, Peer};
+use crate::peer::PATIENCE;
+use crate::peer::Peer;
 use crate::table::warnings;
 use crate::world::World;
 use std::time::Duration;

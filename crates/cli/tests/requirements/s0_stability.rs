@@ -1,15 +1,28 @@
 //! S0-22 to S0-25: what everybody has is purged, by time and by volume, and a member that is behind
 //! is named.
 
-use crate::s2::lone::{Lone, tagged, view_of};
-use crate::s2::{SECOND, cast, gauge, group, id, is_whole, reporting_after};
+use crate::s2::SECOND;
+use crate::s2::cast;
+use crate::s2::gauge;
+use crate::s2::group;
+use crate::s2::id;
+use crate::s2::is_whole;
+use crate::s2::lone::Lone;
+use crate::s2::lone::tagged;
+use crate::s2::lone::view_of;
+use crate::s2::reporting_after;
+use rgroups::core::Duration;
+use rgroups::core::Query;
 use rgroups::core::protocols::stable::StableConfig;
-use rgroups::core::stack::event::{Answer, StabilityGauge, WindowKind};
+use rgroups::core::stack::query::StabilityGauge;
+use rgroups::core::stack::query::WindowKind;
 use rgroups::core::types::attributes::ByteSize;
-use rgroups::core::wire::header::{Header, StableKind};
-use rgroups::core::wire::{Message, ProtId};
-use rgroups::core::{Duration, Query};
-use rgroups_sim::{Cluster, Outgoing};
+use rgroups::core::wire::Message;
+use rgroups::core::wire::ProtId;
+use rgroups::core::wire::header::Header;
+use rgroups::core::wire::header::StableKind;
+use rgroups_sim::Cluster;
+use rgroups_sim::Outgoing;
 
 crate::tests![
     what_all_have_is_gone_and_who_asks_for_it_is_told => "S0-22";
@@ -126,19 +139,16 @@ fn who_sends_without_loopback_counts_its_own_bytes() {
 }
 
 fn stability(c: &Cluster, at: &str) -> StabilityGauge {
-    match c.node(at).expect("it runs").stack().ask(&Query::Stability) {
-        Some(Answer::Stability(gauge)) => gauge,
+    match c.node(at).expect("it runs").stack().ask(|reply| Query::Stability(reply)) {
+        Some(gauge) => gauge,
         _ => panic!("no STABLE"),
     }
 }
 
 /// Payload bytes of multicasts that are kept at `at`.
 fn retained(c: &Cluster, at: &str) -> u64 {
-    let answers = c.node(at).expect("it runs").stack().ask_all(&Query::Windows);
-    let lists = answers.into_iter().filter_map(|a| match a {
-        Answer::Windows(list) => Some(list),
-        _ => None,
-    });
+    let answers = c.node(at).expect("it runs").stack().ask_all(|reply| Query::Windows(reply));
+    let lists = answers.into_iter();
     lists.flatten().filter(|w| w.kind == WindowKind::Multicast).map(|w| w.bytes).sum()
 }
 

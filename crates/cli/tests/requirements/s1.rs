@@ -1,15 +1,28 @@
 //! S1: a sender that waits until others have what it sent.
 
 use crate::world::*;
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::SendRefusal;
+use rgroups_core::SyncLevel;
+use rgroups_core::Time;
+use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::app;
-use rgroups_core::stack::app::{AckOptions, SyncEnd};
-use rgroups_core::wire::{Body, Flags, Message};
-use rgroups_core::{Command, OpId, OpResult, SendRefusal, SyncLevel, Time, Trace};
-use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_core::stack::app::AckOptions;
+use rgroups_core::stack::app::SyncEnd;
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Flags;
+use rgroups_core::wire::Message;
+use rgroups_sim::Cluster;
+use rgroups_sim::Outgoing;
+use rgroups_sim::filter::Action;
+use rgroups_sim::filter::Pattern;
+use rgroups_sim::filter::Rule;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
-use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
     the_flag_is_seen_by_receivers_and_changes_nothing_else => "S1-5", "S4-8";

@@ -2,7 +2,8 @@
 
 use crate::world::*;
 use rgroups_core::SyncLevel;
-use rgroups_core::stack::app::{AckOptions, SyncEnd};
+use rgroups_core::stack::app::AckOptions;
+use rgroups_core::stack::app::SyncEnd;
 use rgroups_sim::Outgoing;
 use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;

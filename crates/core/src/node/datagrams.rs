@@ -1,11 +1,19 @@
 //! The edge of UDP and of the in-process hub: a packet is a datagram.
 
-use super::frames::{FrameBuffer, Packet};
+use super::Cast;
+use super::RawOp;
+use super::frames::FrameBuffer;
+use super::frames::Packet;
 use super::out::Out;
-use super::{Cast, RawOp};
-use crate::stack::net::{NetEvent, Route, without_scope};
-use crate::wire::{Frame, Message, RunStart, mping};
-use crate::{DropReason, Time};
+use crate::DropReason;
+use crate::Time;
+use crate::stack::net::NetEvent;
+use crate::stack::net::Route;
+use crate::stack::net::without_scope;
+use crate::wire::Frame;
+use crate::wire::Message;
+use crate::wire::RunStart;
+use crate::wire::mping;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;

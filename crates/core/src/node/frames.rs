@@ -1,9 +1,13 @@
 //! From a frame of messages to bytes, in a buffer that is used again.
 
-use crate::stack::net::{OutFrame, OutRun, Route};
+use crate::stack::net::OutFrame;
+use crate::stack::net::OutRun;
+use crate::stack::net::Route;
+use crate::wire::Address;
+use crate::wire::FrameWriter;
 use crate::wire::tcp::encode_frame_length;
-use crate::wire::{Address, FrameWriter};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 
 /// What a packet is made of.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,13 @@
 //! A node made from a plan.
 
-use super::{LinkConfig, Node, NodeEnv, TransportKind};
-use crate::plan::{PlanProblem, StackPlan};
-use crate::protocols::transport::{TcpConfig, TransportConfig};
+use super::LinkConfig;
+use super::Node;
+use super::NodeEnv;
+use super::TransportKind;
+use crate::plan::PlanProblem;
+use crate::plan::StackPlan;
+use crate::protocols::transport::TcpConfig;
+use crate::protocols::transport::TransportConfig;
 use alloc::vec::Vec;
 
 impl Node {

@@ -1,9 +1,10 @@
 //! One stream connection: its phase, its decoder, and what is on its way on it.
 
 use super::out::Out;
+use crate::DropReason;
+use crate::Time;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
-use crate::{DropReason, Time};
 use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::net::SocketAddr;

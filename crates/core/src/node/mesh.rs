@@ -1,13 +1,18 @@
 //! The edge of TCP: a packet is a frame on the connection with each of its receivers.
 
+use super::Port;
+use super::RawEvent;
 use super::datagrams::decode;
-use super::frames::{FrameBuffer, Packet};
-use super::link::{Down, LinkConfig, LinkEvent};
+use super::frames::FrameBuffer;
+use super::frames::Packet;
+use super::link::Down;
+use super::link::LinkConfig;
+use super::link::LinkEvent;
 use super::links::Links;
 use super::out::Out;
-use super::{Port, RawEvent};
 use crate::Time;
-use crate::stack::net::{NetEvent, Route};
+use crate::stack::net::NetEvent;
+use crate::stack::net::Route;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 

@@ -5,19 +5,33 @@
 //! kind are the layer's, of the second kind from [`RawOp::ACCEPTED`] up; neither is a name of the
 //! driver's. A physical connection is closed when nobody uses it.
 
-use super::link::{Down, LinkConfig, LinkEvent};
+use super::Port;
+use super::RawEvent;
+use super::RawOp;
+use super::link::Down;
+use super::link::LinkConfig;
+use super::link::LinkEvent;
 use super::links::Links;
 use super::out::Out;
-use super::{Port, RawEvent, RawOp};
-use crate::stack::net::{ConnId, NetEvent, without_scope};
+use crate::Time;
+use crate::Uuid;
+use crate::stack::net::ConnId;
+use crate::stack::net::NetEvent;
+use crate::stack::net::without_scope;
+use crate::wire::Address;
+use crate::wire::Decode;
+use crate::wire::DecodeError;
 use crate::wire::DecodeErrorKind::BadValue;
-use crate::wire::header::{FdSock2Header, FdSock2Kind};
-use crate::wire::tcp::{FdSock2Frame, encode_frame_length};
-use crate::wire::{Address, Decode, DecodeError, Encode};
-use crate::{Time, Uuid};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::wire::Encode;
+use crate::wire::header::FdSock2Header;
+use crate::wire::header::FdSock2Kind;
+use crate::wire::tcp::FdSock2Frame;
+use crate::wire::tcp::encode_frame_length;
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 use core::net::SocketAddr;
 
 /// The edge of FD_SOCK2.

@@ -1,6 +1,7 @@
 //! What is known of a peer: its connection, or why there is none.
 
-use super::link::{Kept, Link};
+use super::link::Kept;
+use super::link::Link;
 use crate::Time;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;

@@ -1,18 +1,46 @@
 //! A small deterministic network for tests of nodes: streams and datagrams with random delays,
 //! crashes, restarts on the same address, half-open connections, frozen members.
 
-use super::{
-    Bound, Cast, Closing, LinkConfig, Node, NodeEnv, Port, RawEvent, RawOp, TransportKind,
-};
-use crate::stack::net::{ConnId, NetEvent, NetOp, OutFrame, Route};
-use crate::testing::solo::{Probe, id};
-use crate::wire::{
-    Body, FrameBody, {self},
-};
-use crate::{
-    AppEvent, Batch, Command, Cx, Dir, Event, Flow, GroupChange, Interests, Message, Protocol, Rng,
-    Spec, Time, Trace, Traffic, Uuid, View,
-};
+use crate::FailureEvent;
+use crate::MembershipEvent;
+use super::Bound;
+use super::Cast;
+use super::Closing;
+use super::LinkConfig;
+use super::Node;
+use super::NodeEnv;
+use super::Port;
+use super::RawEvent;
+use super::RawOp;
+use super::TransportKind;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Command;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Flow;
+use crate::GroupChange;
+use crate::Interests;
+use crate::Message;
+use crate::Protocol;
+use crate::Rng;
+use crate::Spec;
+use crate::Time;
+use crate::Trace;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
+use crate::stack::net::ConnId;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
+use crate::stack::net::OutFrame;
+use crate::stack::net::Route;
+use crate::testing::solo::Probe;
+use crate::testing::solo::id;
+use crate::wire::Body;
+use crate::wire::FrameBody;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -66,8 +94,8 @@ impl Protocol for Copper {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (_, Event::Disconnect) => cx.net(NetOp::Shutdown),
-            (Dir::Down, Event::View(v)) => {
+            (_, Event::Membership(MembershipEvent::Disconnect)) => cx.net(NetOp::Shutdown),
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 let book = &cx.group().addresses;
                 let keep = v.members.iter().filter_map(|m| book.physical(*m)).collect();
                 cx.net(NetOp::RetainPeers(keep));
@@ -241,8 +269,8 @@ impl Net {
         }
         let top = stack.layer_names().count();
         stack.inject_change(GroupChange::View(Some(Arc::clone(&view))));
-        stack.inject_event(self.now, top, Dir::Down, Event::View(Arc::clone(&view)));
-        stack.inject_event(self.now, 0, Dir::Up, Event::View(view));
+        stack.inject_event(self.now, top, Dir::Down, Event::Membership(MembershipEvent::View(Arc::clone(&view))));
+        stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(view)));
         self.settle(i);
     }
 
@@ -273,7 +301,7 @@ impl Net {
 
     /// Member `i` leaves.
     pub(crate) fn leave(&mut self, i: usize) {
-        self.event_down(i, Event::Disconnect);
+        self.event_down(i, Event::Membership(MembershipEvent::Disconnect));
     }
 
     /// Member `i` dies. Its kernel closes its streams, or with it dies silently.
@@ -529,7 +557,7 @@ impl Net {
     pub(crate) fn suspected(&self, i: usize) -> Vec<Uuid> {
         let seen = self.above[i].lock().expect("no test panics while it holds this");
         let suspects = seen.iter().filter_map(|(dir, ev)| match (dir, ev) {
-            (Dir::Up, Event::Suspect(list)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 Some(list.iter().map(|s| s.member).collect::<Vec<_>>())
             }
             _ => None,

@@ -2,9 +2,11 @@
 //! of that, so there must be no reason for one.
 
 use super::Node;
+use crate::Pool;
+use crate::Query;
+use crate::Uuid;
 use crate::protocols::sequencer::MOST_WAITING_BYTES;
-use crate::stack::event::SendCapacity;
-use crate::{Answer, Pool, Query, Uuid};
+use crate::stack::query::SendCapacity;
 
 impl Node {
     /// The room of the line to `dest` (`None`: to all): messages that cost its `credit` together may be
@@ -12,11 +14,11 @@ impl Node {
     #[must_use]
     pub fn room(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
         let stack = self.stack();
-        let mut room = match stack.ask(&Query::SendCapacity { dest, oob: false, bytes: 0 }) {
-            Some(Answer::SendCapacity(room)) => Some(room),
+        let mut room = match stack.ask(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply }) {
+            Some(room) => Some(room),
             _ => None,
         };
-        if stack.ask(&Query::WaitsAbove(dest)).is_some() {
+        if stack.ask(|reply| Query::WaitsAbove(dest, reply)).is_some() {
             return Some(SendCapacity { credit: 0, line_open: false, ..room.unwrap_or_default() });
         }
         if let (None, Some(room)) = (dest, &mut room)
@@ -33,9 +35,7 @@ impl Node {
     pub fn most_room(&self, dest: Option<Uuid>) -> u64 {
         let most = |to: Option<Uuid>| {
             let pool = if to.is_some() { Pool::Unicast } else { Pool::Multicast };
-            let Answer::Credits(accounts) = self.stack().ask(&Query::Credits(pool))? else {
-                return None;
-            };
+            let accounts = self.stack().ask(|reply| Query::Credits(pool, reply))?;
             accounts.iter().filter(|a| to.is_none_or(|to| a.peer == to)).map(|a| a.max).min()
         };
         match self.way_of_ordered().filter(|_| dest.is_none()) {
@@ -46,8 +46,8 @@ impl Node {
 
     /// In total order, where a multicast goes first: to the sequencer, or from there to all.
     fn way_of_ordered(&self) -> Option<Option<Uuid>> {
-        let Answer::Members(sequencer) = self.stack().ask(&Query::Sequencer)? else { return None };
-        Some(sequencer.first().copied().filter(|s| *s != self.stack().local()))
+        let sequencer = self.stack().ask(|reply| Query::Sequencer(reply))?;
+        Some(sequencer.filter(|s| *s != self.stack().local()))
     }
 }
 

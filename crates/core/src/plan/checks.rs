@@ -1,13 +1,18 @@
 //! The checks of a plan. What concerns one protocol and its neighbours follows from the protocols'
 //! specs; what concerns values is written out here, rule by rule.
 
-use super::{PlanProblem, ProtocolConfig, StackPlan};
-use crate::protocols::transport::{TransportConfig, UdpConfig};
+use super::PlanProblem;
+use super::ProtocolConfig;
+use super::StackPlan;
+use crate::Facility;
+use crate::Spec;
+use crate::protocols::transport::TransportConfig;
+use crate::protocols::transport::UdpConfig;
 use crate::stack::size::HEADROOM;
-use crate::types::attributes::{AttrValue, ByteSize};
+use crate::types::attributes::AttrValue;
+use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
 use crate::types::capabilities;
-use crate::{Facility, Spec};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,36 +1,66 @@
 //! One protocol of a plan.
 
 use crate::Protocol;
-use crate::protocols::barrier::{Barrier, BarrierConfig};
-use crate::protocols::discovery::{
-    Discovery, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig,
-};
-use crate::protocols::failure::{
-    FdAll3, FdAll3Config, FdSock2, FdSock2Config, VerifySuspect2, VerifySuspect2Config,
-    VerifySuspectConfig,
-};
-use crate::protocols::faults::{
-    Delay, DelayConfig, Discard, DiscardConfig, Drop, DropConfig, Dupl, DuplConfig, Shuffle,
-    ShuffleConfig,
-};
-use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
-use crate::protocols::frag::{Frag2, Frag2Config};
-use crate::protocols::gms::{Gms, GmsConfig};
-use crate::protocols::merge3::{Merge3, Merge3Config};
-use crate::protocols::primary::{Primary, PrimaryConfig};
-use crate::protocols::reliable::{
-    Nakack2Config, Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
-    Unicast4Config,
-};
-use crate::protocols::rsvp::{Rsvp, RsvpConfig};
-use crate::protocols::sequencer::{Sequencer, SequencerConfig};
-use crate::protocols::stable::{Stable, StableConfig};
-use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, StateTransferConfig};
-use crate::protocols::transport::{
-    InProcessConfig, TcpConfig, Transport, TransportConfig, UdpConfig,
-};
-use crate::services::counter::{Counter, CounterConfig};
-use crate::services::lock::{Lock, LockConfig};
+use crate::protocols::barrier::Barrier;
+use crate::protocols::barrier::BarrierConfig;
+use crate::protocols::discovery::Discovery;
+use crate::protocols::discovery::LocalPingConfig;
+use crate::protocols::discovery::MpingConfig;
+use crate::protocols::discovery::PingConfig;
+use crate::protocols::discovery::TcpPingConfig;
+use crate::protocols::failure::FdAll3;
+use crate::protocols::failure::FdAll3Config;
+use crate::protocols::failure::FdSock2;
+use crate::protocols::failure::FdSock2Config;
+use crate::protocols::failure::VerifySuspect2;
+use crate::protocols::failure::VerifySuspect2Config;
+use crate::protocols::failure::VerifySuspectConfig;
+use crate::protocols::faults::Delay;
+use crate::protocols::faults::DelayConfig;
+use crate::protocols::faults::Discard;
+use crate::protocols::faults::DiscardConfig;
+use crate::protocols::faults::Drop;
+use crate::protocols::faults::DropConfig;
+use crate::protocols::faults::Dupl;
+use crate::protocols::faults::DuplConfig;
+use crate::protocols::faults::Shuffle;
+use crate::protocols::faults::ShuffleConfig;
+use crate::protocols::flow::FlowControl;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::protocols::frag::Frag2;
+use crate::protocols::frag::Frag2Config;
+use crate::protocols::gms::Gms;
+use crate::protocols::gms::GmsConfig;
+use crate::protocols::merge3::Merge3;
+use crate::protocols::merge3::Merge3Config;
+use crate::protocols::primary::Primary;
+use crate::protocols::primary::PrimaryConfig;
+use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::reliable::Nakack4Config;
+use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::ReliableUnicast;
+use crate::protocols::reliable::Unicast3Config;
+use crate::protocols::reliable::Unicast4Config;
+use crate::protocols::rsvp::Rsvp;
+use crate::protocols::rsvp::RsvpConfig;
+use crate::protocols::sequencer::Sequencer;
+use crate::protocols::sequencer::SequencerConfig;
+use crate::protocols::stable::Stable;
+use crate::protocols::stable::StableConfig;
+use crate::protocols::state::StateConfig;
+use crate::protocols::state::StateSockConfig;
+use crate::protocols::state::StateTransfer;
+use crate::protocols::state::StateTransferConfig;
+use crate::protocols::transport::InProcessConfig;
+use crate::protocols::transport::TcpConfig;
+use crate::protocols::transport::Transport;
+use crate::protocols::transport::TransportConfig;
+use crate::protocols::transport::UdpConfig;
+use crate::services::counter::Counter;
+use crate::services::counter::CounterConfig;
+use crate::services::lock::Lock;
+use crate::services::lock::LockConfig;
 use crate::types::attributes::Attributes;
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -10,16 +10,23 @@ mod diag;
 mod presets;
 mod problem;
 
-pub use config::{Build, ProtocolConfig};
-pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX, Secret};
+pub use config::Build;
+pub use config::ProtocolConfig;
+pub use diag::DiagConfig;
+pub use diag::PREFIX as DIAG_PREFIX;
+pub use diag::Secret;
 pub use problem::PlanProblem;
 
-use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::Facility;
+use crate::Protocol;
+use crate::protocols::admission::Admission;
+use crate::protocols::admission::AdmissionConfig;
 use crate::protocols::reliable::Nakack2Config;
 use crate::protocols::transport::TransportConfig;
-use crate::types::attributes::{Attributes, ByteSize, nearest};
+use crate::types::attributes::Attributes;
+use crate::types::attributes::ByteSize;
+use crate::types::attributes::nearest;
 use crate::types::capabilities;
-use crate::{Facility, Protocol};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;

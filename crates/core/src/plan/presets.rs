@@ -3,19 +3,31 @@
 //! state are the protocols' defaults. RSVP is on top of all of them, as it says nothing unless it is
 //! used.
 
-use super::{ProtocolConfig, StackPlan};
+use super::ProtocolConfig;
+use super::StackPlan;
 use crate::protocols::barrier::BarrierConfig;
-use crate::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
-use crate::protocols::failure::{FdAll3Config, FdSock2Config, VerifySuspect2Config};
-use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::discovery::LocalPingConfig;
+use crate::protocols::discovery::MpingConfig;
+use crate::protocols::discovery::PingConfig;
+use crate::protocols::discovery::TcpPingConfig;
+use crate::protocols::failure::FdAll3Config;
+use crate::protocols::failure::FdSock2Config;
+use crate::protocols::failure::VerifySuspect2Config;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
 use crate::protocols::frag::Frag2Config;
 use crate::protocols::gms::GmsConfig;
 use crate::protocols::merge3::Merge3Config;
-use crate::protocols::reliable::{Nakack2Config, Nakack4Config, Unicast3Config, Unicast4Config};
+use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::reliable::Nakack4Config;
+use crate::protocols::reliable::Unicast3Config;
+use crate::protocols::reliable::Unicast4Config;
 use crate::protocols::rsvp::RsvpConfig;
 use crate::protocols::stable::StableConfig;
 use crate::protocols::state::StateTransferConfig;
-use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
+use crate::protocols::transport::InProcessConfig;
+use crate::protocols::transport::TcpConfig;
+use crate::protocols::transport::UdpConfig;
 use crate::types::attributes::ByteSize;
 use alloc::vec::Vec;
 use core::net::SocketAddr;

@@ -1,13 +1,18 @@
 //! Tests of plans.
 
 use super::*;
-use crate::protocols::failure::{FdAll3Config, VerifySuspect2Config};
+use crate::Facility;
+use crate::Interests;
+use crate::Spec;
+use crate::protocols::failure::FdAll3Config;
+use crate::protocols::failure::VerifySuspect2Config;
 use crate::protocols::faults::DiscardConfig;
 use crate::protocols::state::StateTransferConfig;
-use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
+use crate::protocols::transport::InProcessConfig;
+use crate::protocols::transport::TcpConfig;
+use crate::protocols::transport::UdpConfig;
 use crate::types::attributes::AttrError;
 use crate::wire::ProtId;
-use crate::{Facility, Interests, Spec};
 use alloc::string::ToString;
 use core::net::SocketAddr;
 use core::time::Duration;

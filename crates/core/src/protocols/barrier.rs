@@ -6,8 +6,13 @@
 //! the cut is. What is left are the two times, which [`StateTransfer`](super::state::StateTransfer)
 //! asks for; without BARRIER in the stack it uses the defaults (docs/decisions/013).
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
-use crate::{Answer, Group, Query};
+use crate::Replied;
+use crate::Group;
+use crate::Query;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
 use core::time::Duration;
 
 crate::attributes! {
@@ -48,12 +53,9 @@ impl Protocol for Barrier {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::Barrier => Some(Answer::Barrier {
-                flush: self.config.flush_timeout,
-                longest: self.config.max_close_time,
-            }),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::Barrier(reply) => reply.send((self.config.flush_timeout, self.config.max_close_time)),
             _ => None,
         }
     }

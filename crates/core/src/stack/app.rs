@@ -1,12 +1,27 @@
 //! The upper boundary of a stack: what the application asks, and what it is told.
 
-use crate::services::counter::{CounterCall, CounterFailure};
-use crate::services::lock::{LockCall, LockFailure, LockLoss, LockStatus};
-use crate::services::rpc::{Call, CallAnswer, CallOutcome, Requested};
-use crate::{
-    Consumed, Message, MessageRun, OpId, PrimaryStatus, Suspicion, SyncLevel, Time, Uuid, View,
-    ViewId, wire,
-};
+use crate::Consumed;
+use crate::Message;
+use crate::MessageRun;
+use crate::OpId;
+use crate::PrimaryStatus;
+use crate::Suspicion;
+use crate::SyncLevel;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::services::counter::CounterCall;
+use crate::services::counter::CounterFailure;
+use crate::services::lock::LockCall;
+use crate::services::lock::LockFailure;
+use crate::services::lock::LockLoss;
+use crate::services::lock::LockStatus;
+use crate::services::rpc::Call;
+use crate::services::rpc::CallAnswer;
+use crate::services::rpc::CallOutcome;
+use crate::services::rpc::Requested;
+use crate::wire;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -11,6 +11,7 @@ pub mod event;
 pub mod mutants;
 pub mod net;
 pub mod protocol;
+pub mod query;
 pub mod queued;
 mod run;
 pub mod size;
@@ -19,20 +20,34 @@ mod tests;
 pub mod timers;
 pub mod trace;
 
-pub(crate) use run::{Loopback, Work};
+pub(crate) use run::Loopback;
+pub(crate) use run::Work;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use awake::Awake;
 
-use crate::stack::net::{NetEvent, NetOp};
+use crate::AppEvent;
+use crate::Command;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Group;
+use crate::GroupChange;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::{Query, Reply};
+use crate::Rng;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
 use crate::stack::protocol::Interests;
 use crate::stack::timers::Timers;
 use crate::types::batch::Marks;
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::message_run;
-use crate::{
-    Answer, AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, MessageRun, Protocol,
-    Query, Rng, Time, Trace, Uuid,
-};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -155,10 +170,10 @@ impl Stack {
                     self.inner.group.cluster = cluster;
                     self.start_layers(now);
                 }
-                self.push_event(Dir::Down, Event::Connect);
+                self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
             }
-            Command::Disconnect => self.push_event(Dir::Down, Event::Disconnect),
-            Command::Overrun(bytes) => self.push_event(Dir::Down, Event::Overrun(bytes)),
+            Command::Disconnect => self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect)),
+            Command::Overrun(bytes) => self.push_event(Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))),
             Command::Consumed(list) => {
                 let top = self.layers.len();
                 self.work.extend(list.into_iter().rev().map(|c| Work::Consumed(top, c)));
@@ -329,16 +344,18 @@ impl Stack {
         self.inner.group.local
     }
 
-    /// Asks the layers, top first.
-    #[must_use]
-    pub fn ask(&self, q: &Query) -> Option<Answer> {
-        self.layers.iter().rev().find_map(|p| p.answer(q, &self.inner.group))
+    /// Returns the reply of the topmost layer that has one.
+    #[inline]
+    pub fn ask<T>(&self, query: impl FnOnce(&Reply<T>) -> Query<'_>) -> Option<T> {
+        Reply::collect(query, |q| {
+            self.layers.iter().rev().find_map(|p| p.answer(q, &self.inner.group))
+        })
     }
 
-    /// All answers, top first: for questions that several layers can answer for their own part.
-    #[must_use]
-    pub fn ask_all(&self, q: &Query) -> Vec<Answer> {
-        self.layers.iter().rev().filter_map(|p| p.answer(q, &self.inner.group)).collect()
+    /// Returns the replies of all layers, top first.
+    pub fn ask_all<T>(&self, query: impl Fn(&Reply<T>) -> Query<'_>) -> Vec<T> {
+        let layers = self.layers.iter().rev();
+        layers.filter_map(|p| Reply::collect(&query, |q| p.answer(q, &self.inner.group))).collect()
     }
 
     /// Everything on which the later behaviour of this stack depends, as text, between two turns: two

@@ -1,9 +1,10 @@
 //! The lower boundary of a stack: frames of messages and connections of the failure detector. What
 //! they are as bytes is the business of the edge ([`crate::node`]).
 
+use crate::Message;
+use crate::Uuid;
 use crate::wire::header::FdSock2Header;
 use crate::wire::{self};
-use crate::{Message, Uuid};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;

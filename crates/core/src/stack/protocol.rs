@@ -4,16 +4,35 @@
 //! running. Whatever it emits through [`Cx`] is processed after it returns: emissions in order, then
 //! the message it let pass, then older work.
 
-use crate::stack::net::{NetEvent, NetOp};
-use crate::stack::{Inner, Loopback, Work};
+use crate::AppEvent;
+use crate::Batch;
+use crate::Command;
+use crate::Consumed;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Group;
+use crate::GroupChange;
+use crate::Message;
+use crate::MessageRun;
+use crate::OpResult;
+use crate::{Query, Replied, Reply};
+use crate::Rng;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::stack::Inner;
+use crate::stack::Loopback;
+use crate::stack::Work;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::token::Owner;
 use crate::wire::ProtId;
-use crate::{
-    Answer, AppEvent, Batch, Command, Consumed, Dir, DropReason, Event, Group, GroupChange,
-    Message, MessageRun, OpResult, Query, Rng, RunFlow, SendRefusal, SendToken, Time, TimerKey,
-    Trace, Uuid,
-};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -174,8 +193,9 @@ pub trait Protocol: core::fmt::Debug + Send + 'static {
     /// The end of a turn.
     fn end_turn(&mut self, _cx: &mut Cx<'_>) {}
 
-    /// Answers a question of another layer or of the driver; `None`: not mine.
-    fn answer(&self, _q: &Query, _group: &Group) -> Option<Answer> {
+    /// Replies to a query of another layer or of the driver. Returns `None` to leave the query to
+    /// the next layer.
+    fn answer(&self, _query: &Query<'_>, _group: &Group) -> Option<Replied> {
         None
     }
 
@@ -290,26 +310,28 @@ impl Cx<'_> {
     }
 
     /// Sends an event on its way from this layer.
-    pub fn raise(&mut self, dir: Dir, ev: Event) {
-        self.inner.out.push(Work::Event(self.me + usize::from(dir == Dir::Up), dir, ev));
+    pub fn raise(&mut self, dir: Dir, ev: impl Into<Event>) {
+        self.inner.out.push(Work::Event(self.me + usize::from(dir == Dir::Up), dir, ev.into()));
     }
 
-    /// Asks the layers below, nearest first.
-    #[must_use]
-    pub fn ask_below(&self, q: &Query) -> Option<Answer> {
-        self.below.iter().rev().find_map(|p| p.answer(q, &self.inner.group))
+    /// Returns the reply of the nearest layer below that has one.
+    #[inline]
+    pub fn ask_below<T>(&self, query: impl FnOnce(&Reply<T>) -> Query<'_>) -> Option<T> {
+        Reply::collect(query, |q| {
+            self.below.iter().rev().find_map(|p| p.answer(q, &self.inner.group))
+        })
     }
 
-    /// Asks all layers below, nearest first: for questions that several answer for their own part.
-    #[must_use]
-    pub fn ask_all_below(&self, q: &Query) -> Vec<Answer> {
-        self.below.iter().rev().filter_map(|p| p.answer(q, &self.inner.group)).collect()
+    /// Returns the replies of all layers below, nearest first.
+    pub fn ask_all_below<T>(&self, query: impl Fn(&Reply<T>) -> Query<'_>) -> Vec<T> {
+        let layers = self.below.iter().rev();
+        layers.filter_map(|p| Reply::collect(&query, |q| p.answer(q, &self.inner.group))).collect()
     }
 
-    /// Asks the layers above, nearest first.
-    #[must_use]
-    pub fn ask_above(&self, q: &Query) -> Option<Answer> {
-        self.above.iter().find_map(|p| p.answer(q, &self.inner.group))
+    /// Returns the reply of the nearest layer above that has one.
+    #[inline]
+    pub fn ask_above<T>(&self, query: impl FnOnce(&Reply<T>) -> Query<'_>) -> Option<T> {
+        Reply::collect(query, |q| self.above.iter().find_map(|p| p.answer(q, &self.inner.group)))
     }
 
     /// Arms a timer of this layer; re-arming replaces.

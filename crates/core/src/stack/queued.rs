@@ -5,10 +5,13 @@
 //! for the earlier messages that it could overtake. The entry layer gives every application message
 //! a serial number, and every layer that queues messages answers [`crate::Query::Queued`].
 
-use crate::wire::{
-    Flags, {self},
-};
-use crate::{Answer, Cx, Message, Query, SendToken, Uuid};
+use crate::Cx;
+use crate::Message;
+use crate::{Query, Replied, Reply};
+use crate::SendToken;
+use crate::Uuid;
+use crate::wire::Flags;
+use crate::wire::{self};
 
 /// A sequence of queues that keeps its messages in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +28,7 @@ impl Path {
     /// The path that a reliable message takes from the calling layer.
     pub(crate) fn of(m: &wire::Message, multicast: bool, cx: &Cx<'_>) -> Self {
         let may_be_ordered = multicast && !m.has(Flags::OOB | Flags::NO_TOTAL_ORDER);
-        match may_be_ordered && cx.ask_below(&Query::Sequencer).is_some() {
+        match may_be_ordered && cx.ask_below(|reply| Query::Sequencer(reply)).is_some() {
             true => Path::Ordered,
             false => Path::unordered(m),
         }
@@ -101,12 +104,16 @@ impl Filter {
 
     /// A layer's answer to [`Query::Queued`]. It is `None` without a match, so that the query goes
     /// on to the next layer.
-    pub(crate) fn answer(&self, queue: impl IntoIterator<Item: Into<Entry>>) -> Option<Answer> {
-        self.matches(queue).then_some(Answer::Held(true))
+    pub(crate) fn answer(
+        &self,
+        reply: &Reply<()>,
+        queue: impl IntoIterator<Item: Into<Entry>>,
+    ) -> Option<Replied> {
+        self.matches(queue).then(|| reply.send(()))?
     }
 
     /// Whether a layer below the calling one has a selected message.
     pub(crate) fn matches_below(self, cx: &Cx<'_>) -> bool {
-        cx.ask_below(&Query::Queued(self)).is_some()
+        cx.ask_below(|reply| Query::Queued(self, reply)).is_some()
     }
 }

@@ -6,13 +6,26 @@
 //! would let a later message overtake one whose layer emitted something. Copies of our own messages
 //! wait until all of it is done; those of several multicasts come back in one batch.
 
+use crate::MembershipEvent;
 use super::Stack;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Command;
+use crate::Consumed;
+use crate::Cx;
+use crate::Delivery;
+use crate::Dir;
+use crate::Event;
+use crate::Flow;
+use crate::Message;
+use crate::MessageRun;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
 use crate::stack::net::NetEvent;
 use crate::types::message_run;
-use crate::{
-    AppEvent, Batch, Command, Consumed, Cx, Delivery, Dir, Event, Flow, Message, MessageRun,
-    RunFlow, SendRefusal, Time, TimerKey, Trace,
-};
 use alloc::boxed::Box;
 
 /// Copies of our own messages, on their way back.
@@ -309,7 +322,7 @@ impl Stack {
                 Dir::Down => layer,
                 Dir::Up => layer + 1,
             };
-            if let (Dir::Up, Event::View(v), true) = (dir, &ev, self.inner.tracing) {
+            if let (Dir::Up, Event::Membership(MembershipEvent::View(v)), true) = (dir, &ev, self.inner.tracing) {
                 let fact = Trace::ViewPassed { layer: layer as u8, view: v.id };
                 self.inner.traces.push_back((now, fact));
             }
@@ -328,7 +341,7 @@ impl Stack {
     }
 
     fn event_at_top(&mut self, ev: Event) {
-        if let Event::View(v) = ev {
+        if let Event::Membership(MembershipEvent::View(v)) = ev {
             self.inner.app.push_back(AppEvent::View(v));
         }
     }

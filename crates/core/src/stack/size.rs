@@ -1,10 +1,12 @@
 //! How large a message may be. That must be known before it is numbered: one that has a number and fits no
 //! datagram holds up all that follow it, for ever.
 
-use crate::wire::{
-    Body, Encode, {self},
-};
-use crate::{Answer, Cx, Query, SendRefusal};
+use crate::Cx;
+use crate::Query;
+use crate::SendRefusal;
+use crate::wire::Body;
+use crate::wire::Encode;
+use crate::wire::{self};
 
 /// JGroups' lengths are 32-bit and signed; the rest is for headers.
 pub const LARGEST: u64 = i32::MAX as u64 - 1_000_000;
@@ -29,9 +31,9 @@ pub fn bulk(m: &wire::Message) -> usize {
 
 /// How many bytes of payload the layers below carry, with these headers.
 pub(crate) fn carried_below(headers: &wire::Headers, cx: &Cx<'_>) -> u64 {
-    match cx.ask_below(&Query::MaxPayload) {
-        Some(Answer::Bytes(most)) if headers.is_empty() => most,
-        Some(Answer::Bytes(most)) => most.saturating_sub(headers.encoded_len() as u64),
+    match cx.ask_below(|reply| Query::MaxPayload(reply)) {
+        Some(most) if headers.is_empty() => most,
+        Some(most) => most.saturating_sub(headers.encoded_len() as u64),
         _ => LARGEST,
     }
 }

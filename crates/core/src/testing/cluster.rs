@@ -1,21 +1,39 @@
 //! Several members with flow control, fragmentation, RSVP and the entry layer, on a network without
 //! delay, for tests of those layers together.
 
-use crate::protocols::admission::{Admission, AdmissionConfig};
-use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
-use crate::protocols::frag::{Frag2, Frag2Config};
-use crate::protocols::rsvp::{Rsvp, RsvpConfig};
-use crate::protocols::sequencer::{Sequencer, SequencerConfig};
+use crate::AppEvent;
+use crate::Command;
+use crate::OpId;
+use crate::OpResult;
+use crate::Pool;
+use crate::Protocol;
+use crate::Query;
+use crate::SendRefusal;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::protocols::admission::Admission;
+use crate::protocols::admission::AdmissionConfig;
+use crate::protocols::flow::FlowControl;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::protocols::frag::Frag2;
+use crate::protocols::frag::Frag2Config;
+use crate::protocols::rsvp::Rsvp;
+use crate::protocols::rsvp::RsvpConfig;
+use crate::protocols::sequencer::Sequencer;
+use crate::protocols::sequencer::SequencerConfig;
 use crate::services::rpc::Requested;
-use crate::stack::app::{Delivery, SendRequest, SyncOutcome};
-use crate::stack::event::CreditAccount;
-use crate::testing::solo::{Solo, exchange};
+use crate::stack::app::Delivery;
+use crate::stack::app::SendRequest;
+use crate::stack::app::SyncOutcome;
+use crate::stack::query::CreditAccount;
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
 use crate::types::capabilities;
-use crate::wire::{Body, Message};
-use crate::{
-    Answer, AppEvent, Command, OpId, OpResult, Pool, Protocol, Query, SendRefusal, Time, Trace,
-    Uuid, View,
-};
+use crate::wire::Body;
+use crate::wire::Message;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -283,7 +301,7 @@ impl Cluster {
 
     /// The account of `i` with `peer`.
     pub(crate) fn account(&self, i: usize, pool: Pool, peer: usize) -> CreditAccount {
-        let Some(Answer::Credits(list)) = self.members[i].ask(&Query::Credits(pool)) else {
+        let Some(list) = self.members[i].ask(|reply| Query::Credits(pool, reply)) else {
             panic!("nobody keeps accounts");
         };
         let id = self.id(peer);

@@ -1,14 +1,35 @@
 //! Small stacks for tests of single protocols: a floor that stands for the network, a probe that
 //! records what reaches the top, and a harness with a clock of its own.
 
-use crate::stack::net::{NetEvent, NetOp, OutFrame, Route};
-use crate::stack::protocol::{Cx, Flow, Interests, Protocol, Spec, Traffic};
-use crate::wire::{
-    Flags, Frame, FrameBody, Version, {self},
-};
-use crate::{
-    AppEvent, Batch, Command, Dir, Env, Event, GroupChange, Message, Query, Stack, Time, Uuid, View,
-};
+use crate::MembershipEvent;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Command;
+use crate::Dir;
+use crate::Env;
+use crate::Event;
+use crate::GroupChange;
+use crate::Message;
+use crate::Query;
+use crate::Stack;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
+use crate::stack::net::OutFrame;
+use crate::stack::net::Route;
+use crate::stack::protocol::Cx;
+use crate::stack::protocol::Flow;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
+use crate::wire::Flags;
+use crate::wire::Frame;
+use crate::wire::FrameBody;
+use crate::wire::Version;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -162,8 +183,8 @@ impl Solo {
     /// Installs a view as GMS would: group facts, then the event down and up through the layers.
     pub(crate) fn install(&mut self, v: Arc<View>) {
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
-        self.stack.inject_event(self.now, self.top, Dir::Down, Event::View(Arc::clone(&v)));
-        self.stack.inject_event(self.now, 0, Dir::Up, Event::View(v));
+        self.stack.inject_event(self.now, self.top, Dir::Down, Event::Membership(MembershipEvent::View(Arc::clone(&v))));
+        self.stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(v)));
     }
 
     /// An event travelling down from the top.
@@ -250,7 +271,7 @@ impl Solo {
     }
 
     /// A query to the layers.
-    pub(crate) fn ask(&self, q: &Query) -> Option<crate::Answer> {
+    pub(crate) fn ask<T>(&self, q: impl FnOnce(&crate::Reply<T>) -> Query<'_>) -> Option<T> {
         self.stack.ask(q)
     }
 }

@@ -1,7 +1,8 @@
 //! Configuration attributes: one declaration per attribute yields the typed field, its default, its
 //! documentation and access by JGroups' name.
 
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;

@@ -2,7 +2,8 @@
 //! knows the interfaces.
 
 use crate::types::attributes::AttrValue;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use core::fmt;
 use core::net::IpAddr;
 

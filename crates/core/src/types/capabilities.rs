@@ -4,7 +4,8 @@
 //! Everything else is random, and the order of members compares the most significant half first, so
 //! elections are not biased.
 
-use crate::{Rng, Uuid};
+use crate::Rng;
+use crate::Uuid;
 
 /// The fixed tag, in bits 8 to 23 of the least significant half.
 const TAG: u64 = 0x5247;

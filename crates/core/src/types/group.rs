@@ -1,9 +1,11 @@
 //! Facts that every layer may read. Each has exactly one writer; a write is staged while a layer
 //! runs and applied before the next one does, so nobody sees the group change in mid-call.
 
+use crate::Time;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::primary::Minority;
 use crate::wire::IpAddress;
-use crate::{Time, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use bytes::Bytes;

@@ -1,11 +1,14 @@
 //! A message inside a stack: what travels, plus who waits for it.
 
+use crate::Uuid;
 use crate::protocols::reliable::multicast_number;
 use crate::stack::app::SyncRequest;
-use crate::types::token::{Receipt, SendToken};
-use crate::{Uuid, wire};
+use crate::types::token::Receipt;
+use crate::types::token::SendToken;
+use crate::wire;
 use alloc::boxed::Box;
-use core::ops::{Deref, DerefMut};
+use core::ops::Deref;
+use core::ops::DerefMut;
 
 /// A [`wire::Message`] with its token and synchronous request (down) and receipt (up). A clone owes
 /// nobody: it carries none of them.

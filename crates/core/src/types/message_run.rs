@@ -3,13 +3,23 @@
 //! without a [`Message`] for each. A layer that cannot do that says so ([`RunFlow::Split`]), and gets the
 //! same messages one by one: rows are a shorter way to say it, never something else.
 
+use crate::Batch;
+use crate::Consumed;
+use crate::Delivery;
+use crate::Message;
+use crate::Ordered;
+use crate::Pool;
+use crate::Receipt;
+use crate::Uuid;
 use crate::stack::app;
 use crate::types::batch::Marks;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Body, Flags, Header, Hints, ProtId, {self},
-};
-use crate::{Batch, Consumed, Delivery, Message, Ordered, Pool, Receipt, Uuid};
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! Why nothing may become stable just now, and until when.
 
-use crate::{Time, Uuid};
+use crate::Time;
+use crate::Uuid;
 use alloc::collections::BTreeMap;
 
 /// What a member must still be able to ask for before its sender may drop it.

@@ -1,7 +1,8 @@
 //! Who waits for a message to leave (tokens, on the way down) and who counts that it was taken
 //! (receipts, on the way up).
 
-use crate::{SendRefusal, Uuid};
+use crate::SendRefusal;
+use crate::Uuid;
 use alloc::vec::Vec;
 
 /// Why the message of a call is taken back.

@@ -1,6 +1,7 @@
 //! Views as protocols use them: members by identity, cheap to clone.
 
-use crate::{Uuid, wire};
+use crate::Uuid;
+use crate::wire;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -162,7 +163,8 @@ impl fmt::Display for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::solo::id;
+    use crate::testing::solo::view;
 
     #[test]
     fn parts_of_one_view_were_together_and_parts_of_two_were_not() {

@@ -1,15 +1,24 @@
 //! A few members on a network without loss, in one thread, under a steady load.
 
 use bytes::Bytes;
-use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
+use rgroups_core::AppEvent;
+use rgroups_core::Command;
+use rgroups_core::Time;
+use rgroups_core::node::Bound;
+use rgroups_core::node::Cast;
+use rgroups_core::node::Node;
+use rgroups_core::node::NodeEnv;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::stack::app;
 use rgroups_core::types::capabilities;
-use rgroups_core::wire::{Body, Message};
-use rgroups_core::{AppEvent, Command, Time};
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Message;
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The members, and what is on its way between them.

@@ -1,29 +1,44 @@
 //! Joining.
 
-use super::{Channel, Owner};
+use super::Channel;
+use super::Owner;
 use crate::Address;
-use crate::command_queue::{CommandQueue, Request};
+use crate::command_queue::CommandQueue;
+use crate::command_queue::Request;
 use crate::config::Config;
 use crate::diag::Diagnostics;
-use crate::driver::{Budget, Member, Pump, thread};
+use crate::driver::Budget;
+use crate::driver::Member;
+use crate::driver::Pump;
+use crate::driver::thread;
 use crate::error::ConnectError;
-use crate::event_queue::{EventQueue, reserved_per_sender};
+use crate::event_queue::EventQueue;
+use crate::event_queue::reserved_per_sender;
 use crate::events::Events;
 use crate::net::Net;
-use crate::receiver::{
-    Receiver, {self},
-};
-use crate::shared::{Clock, Cuts, Ended, Shared};
+use crate::receiver::Receiver;
+use crate::receiver::{self};
+use crate::shared::Clock;
+use crate::shared::Cuts;
+use crate::shared::Ended;
+use crate::shared::Shared;
 use crate::size_limits::SizeLimits;
-use crate::state::{Form, State, StateReader};
-use rgroups_core::node::{Node, NodeEnv};
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use crate::state::Form;
+use crate::state::State;
+use crate::state::StateReader;
+use rgroups_core::Command;
+use rgroups_core::Uuid;
+use rgroups_core::node::Node;
+use rgroups_core::node::NodeEnv;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Command, Uuid};
+use std::sync::Arc;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 /// A cluster name travels with a 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;

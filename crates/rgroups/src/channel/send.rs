@@ -1,15 +1,24 @@
 //! Sending, as far as flow control lets it.
 
 use super::Channel;
-use crate::command_queue::{Attempt, CommandQueue, QueueId, Request, cost_of};
-use crate::error::{SendError, TrySendError};
-use crate::{Address, Message, PrimaryStatus};
+use crate::Address;
+use crate::Message;
+use crate::PrimaryStatus;
+use crate::command_queue::Attempt;
+use crate::command_queue::CommandQueue;
+use crate::command_queue::QueueId;
+use crate::command_queue::Request;
+use crate::command_queue::cost_of;
+use crate::error::SendError;
+use crate::error::TrySendError;
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::SendRefusal;
 use rgroups_core::stack::app;
 use rgroups_core::stack::size::bulk;
-use rgroups_core::wire::{
-    Flags, {self},
-};
-use rgroups_core::{Command, OpId, OpResult, SendRefusal};
+use rgroups_core::wire::Flags;
+use rgroups_core::wire::{self};
 use tokio::sync::oneshot;
 
 /// What [`Channel::try_send`] returns.

@@ -1,14 +1,16 @@
 //! Sending and waiting until others have received (RSVP).
 
 use super::Channel;
-use super::send::{line_of, refusal};
+use super::send::line_of;
+use super::send::refusal;
+use crate::Address;
+use crate::Message;
 use crate::command_queue::Request;
 use crate::error::SendError;
-use crate::{Address, Message};
-use rgroups_core::stack::app::{
-    SyncEnd as CoreEnd, {self},
-};
-use rgroups_core::{OpResult, SendRefusal};
+use rgroups_core::OpResult;
+use rgroups_core::SendRefusal;
+use rgroups_core::stack::app::SyncEnd as CoreEnd;
+use rgroups_core::stack::app::{self};
 use std::time::Duration;
 use tokio::sync::oneshot;
 

@@ -10,18 +10,29 @@
 mod replies;
 mod request;
 
-pub(crate) use self::replies::{Replies, Reply};
+pub(crate) use self::replies::Replies;
+pub(crate) use self::replies::Reply;
 pub(crate) use self::request::Request;
 
 use crate::Address;
 use bytes::Bytes;
 use mio::Waker;
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Uuid;
 use rgroups_core::stack::app;
-use rgroups_core::stack::event::SendCapacity;
-use rgroups_core::{Command, OpId, OpResult, Uuid, wire};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use rgroups_core::stack::query::SendCapacity;
+use rgroups_core::wire;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 /// Bytes that may wait for the driver; beyond it every send is a call, which waits for its answer.

@@ -6,7 +6,8 @@
 
 use rgroups_core::OpResult;
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+use std::sync::PoisonError;
 use tokio::sync::oneshot;
 
 /// Who waits, and what for.

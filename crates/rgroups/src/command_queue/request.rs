@@ -1,15 +1,22 @@
 //! What may be asked of the driver.
 
 use super::QueueId;
-use crate::state::{Inflow, Outlet};
+use crate::state::Inflow;
+use crate::state::Outlet;
 use bytes::Bytes;
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Time;
 use rgroups_core::services::counter::CounterCall;
-use rgroups_core::services::lock::{LockLoss, LockName, LockWait};
+use rgroups_core::services::lock::LockLoss;
+use rgroups_core::services::lock::LockName;
+use rgroups_core::services::lock::LockWait;
 use rgroups_core::stack::app;
-use rgroups_core::{Command, OpId, OpResult, Time};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 /// What the driver is asked to do.
 ///

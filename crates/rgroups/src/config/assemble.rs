@@ -1,21 +1,33 @@
 //! From elements to a stack plan: which protocols, with which values, and where each came from.
 
-use super::ignored_attributes::{
-    Fate, {self},
-};
-use super::names::{
-    Standing, {self},
-};
-use super::property::{
-    Properties, Unclosed, {self},
-};
-use super::source::{Attribute, Element, Form, Session, Span, Text};
-use super::{bind_rule, nested, units};
-use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, StackPlan};
-use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
+use super::bind_rule;
+use super::ignored_attributes::Fate;
+use super::ignored_attributes::{self};
+use super::names::Standing;
+use super::names::{self};
+use super::nested;
+use super::property::Properties;
+use super::property::Unclosed;
+use super::property::{self};
+use super::source::Attribute;
+use super::source::Element;
+use super::source::Form;
+use super::source::Session;
+use super::source::Span;
+use super::source::Text;
+use super::units;
+use rgroups_core::plan::DIAG_PREFIX;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
+use rgroups_core::types::attributes::AttrInfo;
+use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::attributes::Attributes;
+use rgroups_core::types::attributes::nearest;
 use rgroups_core::types::bind_addr::BindAddr;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::net::SocketAddr;
 
 /// What files start from where JGroups' protocols have other defaults than ours, and a file that
 /// says nothing means those. Ours that are better without being visible to others stay.

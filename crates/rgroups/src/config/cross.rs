@@ -1,10 +1,13 @@
 //! What does not fit together, with the places of what is concerned.
 
 use super::assemble::Assembly;
-use super::report::{Diagnostic, Severity};
-use super::source::{Session, Span};
+use super::report::Diagnostic;
+use super::report::Severity;
+use super::source::Session;
+use super::source::Span;
 use rgroups_core::Facility;
-use rgroups_core::plan::{PlanProblem, ProtocolConfig};
+use rgroups_core::plan::PlanProblem;
+use rgroups_core::plan::ProtocolConfig;
 use std::collections::BTreeMap;
 
 /// Checks the whole stack.

@@ -1,12 +1,23 @@
 //! Finds and reads files, and the files they include.
 
-use super::property::{Properties, Unclosed};
-use super::source::{Attribute, Element, Form, Session, Source, Span, Text};
-use super::{nested, presets, toml, xml};
+use super::nested;
+use super::presets;
+use super::property::Properties;
+use super::property::Unclosed;
+use super::source::Attribute;
+use super::source::Element;
+use super::source::Form;
+use super::source::Session;
+use super::source::Source;
+use super::source::Span;
+use super::source::Text;
+use super::toml;
+use super::xml;
 use rgroups_core::plan::ProtocolConfig;
 use std::collections::BTreeSet;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::path::PathBuf;
 
 /// Larger files are no stacks.
 const MAX_BYTES: u64 = 1 << 20;

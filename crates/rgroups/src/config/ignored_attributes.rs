@@ -25,7 +25,10 @@ pub(super) struct Idle {
     pub(super) why: &'static str,
 }
 
-use Fate::{Meaningless, Obsolete, Refused, Wanting};
+use Fate::Meaningless;
+use Fate::Obsolete;
+use Fate::Refused;
+use Fate::Wanting;
 
 const fn idle(
     of: &'static [&'static str],

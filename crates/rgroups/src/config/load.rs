@@ -1,13 +1,18 @@
 //! Loads configurations: files, texts and presets, with properties and settings on top.
 
-use super::assemble::{Assembler, Assembly};
-use super::files::{
-    Files, {self},
-};
+use super::Config;
+use super::assemble::Assembler;
+use super::assemble::Assembly;
+use super::cross;
+use super::files::Files;
+use super::files::{self};
 use super::property::Properties;
-use super::report::{ConfigReport, Severity};
-use super::source::{Attribute, Element, Form, Session};
-use super::{Config, cross};
+use super::report::ConfigReport;
+use super::report::Severity;
+use super::source::Attribute;
+use super::source::Element;
+use super::source::Form;
+use super::source::Session;
 use crate::error::ConfigError;
 use rgroups_core::plan::ProtocolConfig;
 use std::path::Path;

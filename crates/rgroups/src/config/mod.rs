@@ -24,23 +24,37 @@ mod xml;
 
 pub use load::ConfigLoader;
 pub use presets::presets;
-pub use report::{ConfigReport, Diagnostic, Location, Severity};
+pub use report::ConfigReport;
+pub use report::Diagnostic;
+pub use report::Location;
+pub use report::Severity;
 pub use write::StackFile;
 
-use crate::error::{ConfigError, ConnectError};
-use crate::net::bind::{
-    BindChoice, IpVersion, choose_bind_addr, {self},
-};
+use crate::error::ConfigError;
+use crate::error::ConnectError;
+use crate::net::Endpoint;
+use crate::net::External;
+use crate::net::MonitorPlan;
+use crate::net::NetPlan;
+use crate::net::bind::BindChoice;
+use crate::net::bind::IpVersion;
+use crate::net::bind::choose_bind_addr;
+use crate::net::bind::{self};
 use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
 use crate::net::udp::UdpPlan;
-use crate::net::{Endpoint, External, MonitorPlan, NetPlan};
-use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, StackPlan};
+use rgroups_core::plan::DIAG_PREFIX;
+use rgroups_core::plan::PlanProblem;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::transport::TransportConfig;
-use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
+use rgroups_core::types::attributes::AttrError;
+use rgroups_core::types::attributes::Attributes;
+use rgroups_core::types::attributes::nearest;
 use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,8 @@
 //! Neither exists here yet; their form is checked all the same, so that a file is known to be right.
 
 use super::names;
-use super::source::{Element, Session};
+use super::source::Element;
+use super::source::Session;
 
 /// Checks the block of a protocol that has one.
 pub(super) fn check(session: &mut Session, e: &Element) {
@@ -93,7 +94,8 @@ fn sites(session: &mut Session, e: &Element) {
 
 #[cfg(test)]
 mod tests {
-    use crate::{ConfigError, ConfigLoader};
+    use crate::ConfigError;
+    use crate::ConfigLoader;
 
     fn told(block: &str) -> Vec<String> {
         let text = format!("<config><UDP/>{block}</config>");

@@ -1,6 +1,9 @@
 //! The texts that a configuration comes from, and places in them.
 
-use super::report::{Diagnostic, Excerpt, Location, Severity};
+use super::report::Diagnostic;
+use super::report::Excerpt;
+use super::report::Location;
+use super::report::Severity;
 use std::path::PathBuf;
 
 /// At most so many findings are kept.

@@ -1,7 +1,8 @@
 //! What values mean. XML files mean what they mean to JGroups, oddities included, and a warning
 //! says so where that is hardly what was meant; elsewhere units are exact.
 
-use rgroups_core::types::attributes::{AttrValue, ByteSize};
+use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::attributes::ByteSize;
 use std::net::SocketAddr;
 use std::time::Duration;
 

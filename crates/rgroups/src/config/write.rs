@@ -1,12 +1,23 @@
 //! Writes stacks in either form: what is in effect, or a file as it was written.
 
+use super::Config;
 use super::assemble::with_defaults_of_jgroups;
+use super::ignored_attributes;
 use super::load::ConfigLoader;
-use super::source::{Attribute, Element, Form, Session};
-use super::{Config, ignored_attributes, names, units};
+use super::names;
+use super::source::Attribute;
+use super::source::Element;
+use super::source::Form;
+use super::source::Session;
+use super::units;
 use crate::error::ConfigError;
-use rgroups_core::plan::{DIAG_PREFIX, DiagConfig, ProtocolConfig};
-use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, ByteSize};
+use rgroups_core::plan::DIAG_PREFIX;
+use rgroups_core::plan::DiagConfig;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::types::attributes::AttrInfo;
+use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::attributes::Attributes;
+use rgroups_core::types::attributes::ByteSize;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 

@@ -2,7 +2,11 @@
 //! `/ >` ends an element, a backslash takes the next character as it is. Goes on after a mistake
 //! where it can, so that all of them are reported.
 
-use super::source::{Attribute, Element, Session, Span, Text};
+use super::source::Attribute;
+use super::source::Element;
+use super::source::Session;
+use super::source::Span;
+use super::source::Text;
 use rgroups_core::types::attributes::nearest;
 
 /// Elements inside elements, so deep.
@@ -392,7 +396,8 @@ fn entity(name: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::source::{Form, Source};
+    use super::super::source::Form;
+    use super::super::source::Source;
     use super::*;
 
     fn read(text: &str) -> (Option<Element>, Vec<String>) {

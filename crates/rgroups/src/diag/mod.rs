@@ -12,7 +12,8 @@ mod sockets;
 
 use crate::command_queue::Request as Inside;
 use crate::config::Config;
-use crate::shared::{Ended, Shared};
+use crate::shared::Ended;
+use crate::shared::Shared;
 use crate::stats::Inspection;
 use answer::Snapshot;
 use mio::Waker;
@@ -21,10 +22,14 @@ use rgroups_core::plan::DiagConfig;
 use sockets::Sockets;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::Arc;
+use std::sync::PoisonError;
+use std::sync::Weak;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

@@ -1,8 +1,12 @@
 //! Calls that wait for the stack's answer.
 
-use crate::command_queue::{QueueId, Replies, Reply};
-use rgroups_core::{OpId, OpResult};
-use std::collections::{BTreeMap, HashMap};
+use crate::command_queue::QueueId;
+use crate::command_queue::Replies;
+use crate::command_queue::Reply;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
 use tokio::sync::oneshot;
 
 #[derive(Debug)]

@@ -3,13 +3,20 @@
 use crate::Address;
 use crate::error::CloseError;
 use crate::shared::Shared;
-use crate::stats::{Credit, ForeignTraffic, Inspection, Stability, Suspicion, Window};
+use crate::stats::Credit;
+use crate::stats::ForeignTraffic;
+use crate::stats::Inspection;
+use crate::stats::Stability;
+use crate::stats::Suspicion;
+use crate::stats::Window;
+use rgroups_core::DropReason;
+use rgroups_core::Pool;
+use rgroups_core::Query;
+use rgroups_core::Time;
 use rgroups_core::node::Node;
-use rgroups_core::stack::event::CreditAccount;
+use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::types::foreign_traffic;
-use rgroups_core::{
-    Answer, DropReason, Pool, Query, Time, {self as core},
-};
+use rgroups_core::{self as core};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -38,18 +45,14 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
         add("DROPPED", why.as_str(), stack.dropped(why));
     }
     let credits = |pool| -> Vec<Credit> {
-        match stack.ask(&Query::Credits(pool)) {
-            Some(Answer::Credits(list)) => list.into_iter().map(Into::into).collect(),
+        match stack.ask(|reply| Query::Credits(pool, reply)) {
+            Some(list) => list.into_iter().map(Into::into).collect(),
             _ => Vec::new(),
         }
     };
-    let windows = |a| match a {
-        Answer::Windows(list) => list,
-        _ => Vec::new(),
-    };
-    let windows = stack.ask_all(&Query::Windows).into_iter().flat_map(windows);
-    let stability = match stack.ask(&Query::Stability) {
-        Some(Answer::Stability(s)) => Some(Stability {
+    let windows = stack.ask_all(|reply| Query::Windows(reply)).into_iter().flatten();
+    let stability = match stack.ask(|reply| Query::Stability(reply)) {
+        Some(s) => Some(Stability {
             waiting_for: s.waiting_for.into_iter().map(Address).collect(),
             held_back: s
                 .held_back
@@ -60,10 +63,7 @@ pub(crate) fn inspect(node: &Node, shared: &Shared, now: Time) -> Inspection {
         }),
         _ => None,
     };
-    let suspicions = stack.ask_all(&Query::Suspects).into_iter().flat_map(|a| match a {
-        Answer::Suspicions(list) => list,
-        _ => Vec::new(),
-    });
+    let suspicions = stack.ask_all(|reply| Query::Suspects(reply)).into_iter().flatten();
     let suspicions: Vec<Suspicion> = suspicions.map(Suspicion::from).collect();
     let mut suspects: Vec<Address> = suspicions.iter().map(|s| s.member).collect();
     suspects.sort_unstable();
@@ -128,8 +128,8 @@ pub(crate) fn founded(shared: &Shared, node: &Node, place: SocketAddr, how: &str
 /// The credit accounts of both pools.
 pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
     let lists = [Pool::Multicast, Pool::Unicast].into_iter().filter_map(|pool| {
-        match node.stack().ask(&Query::Credits(pool)) {
-            Some(Answer::Credits(list)) => Some(list),
+        match node.stack().ask(|reply| Query::Credits(pool, reply)) {
+            Some(list) => Some(list),
             _ => None,
         }
     });

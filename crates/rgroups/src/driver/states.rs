@@ -2,11 +2,17 @@
 
 use crate::event_queue::Item;
 use crate::shared::Shared;
-use crate::state::{Fetched, Form, Inflow, Outlet, fetch_from_socket};
+use crate::state::Fetched;
+use crate::state::Form;
+use crate::state::Inflow;
+use crate::state::Outlet;
+use crate::state::fetch_from_socket;
 use bytes::Bytes;
-use rgroups_core::{AppEvent, OpId};
+use rgroups_core::AppEvent;
+use rgroups_core::OpId;
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::Weak;
 
 /// Those of one member.
 #[derive(Debug, Default)]

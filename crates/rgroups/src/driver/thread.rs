@@ -1,7 +1,8 @@
 //! One thread per channel.
 
 use super::Member;
-use std::{io, thread};
+use std::io;
+use std::thread;
 
 /// Runs the member until it ends.
 pub(crate) fn spawn(mut member: Member) -> io::Result<()> {

@@ -4,9 +4,11 @@
 use super::report::escaped;
 use crate::codes;
 use bytes::Bytes;
-use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
+use rgroups_core::Time;
+use rgroups_core::Uuid;
+use rgroups_core::types::foreign_traffic::ForeignTraffic;
+use rgroups_core::types::foreign_traffic::ForeignTrafficLog;
 use rgroups_core::wire::Version;
-use rgroups_core::{Time, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! What goes wrong with maps.
 
+use crate::Address;
+use crate::ConnectError;
 use crate::error::Diagnose;
 use crate::rpc::RpcError;
-use crate::{Address, ConnectError};
 
 /// Why a map could not be opened, read or changed.
 #[derive(Debug, thiserror::Error)]

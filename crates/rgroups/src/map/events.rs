@@ -1,7 +1,8 @@
 //! What happens to a map.
 
 use super::Item;
-use crate::{Address, ObjectValue};
+use crate::Address;
+use crate::ObjectValue;
 use std::marker::PhantomData;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;

@@ -1,17 +1,28 @@
 //! What programs use.
 
+use super::Changes;
+use super::Item;
+use super::MapError;
 use super::replica::MapReplica;
-use super::{Changes, Item, MapError};
+use crate::Channel;
+use crate::ObjectValue;
 use crate::channel::ChannelBuilder;
 use crate::error::CloseError;
-use crate::rpc::{CallOptions, Dispatcher, Responses, Targets};
-use crate::{Channel, ObjectValue};
-use rgroups_core::services::map::{Change, Commit, Next, Undone};
-use rgroups_core::services::rpc::{Invocation, MemberResponse};
+use crate::rpc::CallOptions;
+use crate::rpc::Dispatcher;
+use crate::rpc::Responses;
+use crate::rpc::Targets;
+use rgroups_core::services::map::Change;
+use rgroups_core::services::map::Commit;
+use rgroups_core::services::map::Next;
+use rgroups_core::services::map::Undone;
+use rgroups_core::services::rpc::Invocation;
+use rgroups_core::services::rpc::MemberResponse;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 /// How long a change may take where nothing else is said.
 const TIMEOUT: Duration = Duration::from_secs(10);

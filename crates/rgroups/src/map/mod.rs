@@ -39,8 +39,11 @@ mod item;
 mod replica;
 
 pub use error::MapError;
-pub use events::{Changes, LostEntry, MapEvent};
-pub use handle::{Map, MapBuilder};
+pub use events::Changes;
+pub use events::LostEntry;
+pub use events::MapEvent;
+pub use handle::Map;
+pub use handle::MapBuilder;
 pub use item::Item;
 pub(crate) use replica::MapReplica;
 

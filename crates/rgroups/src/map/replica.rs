@@ -1,19 +1,36 @@
 //! This member's copy, and what the driver tells it: requests, views, and states at their place among them.
 
-use super::events::{LostEntry, MapEvent, Raw};
+use super::events::LostEntry;
+use super::events::MapEvent;
+use super::events::Raw;
+use crate::Address;
+use crate::ObjectValue;
+use crate::block_on;
 use crate::command_queue::Request;
 use crate::shared::Shared;
-use crate::state::{StateReader, StateResponder};
-use crate::{Address, ObjectValue, block_on};
+use crate::state::StateReader;
+use crate::state::StateResponder;
 use bytes::Bytes;
+use rgroups_core::Command;
+use rgroups_core::Uuid;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::map::{Difference, Duty, Lost, Replica, Replicator, Standing};
+use rgroups_core::services::map::Difference;
+use rgroups_core::services::map::Duty;
+use rgroups_core::services::map::Lost;
+use rgroups_core::services::map::Replica;
+use rgroups_core::services::map::Replicator;
+use rgroups_core::services::map::Standing;
 use rgroups_core::services::rpc::Call;
 use rgroups_core::wire::Value;
-use rgroups_core::{Command, Uuid};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::Weak;
+use std::sync::mpsc;
 use std::time::Duration;
-use tokio::sync::{broadcast, oneshot};
+use tokio::sync::broadcast;
+use tokio::sync::oneshot;
 
 /// Events that wait for a reader.
 const EVENTS: usize = 4_096;

@@ -6,14 +6,23 @@ use super::NetCounters;
 use super::faults::Faults;
 use bytes::Bytes;
 use mio::Waker;
-use rgroups_core::node::{Cast, RawEvent};
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::io::{
-    ErrorKind, {self},
-};
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use rgroups_core::node::Cast;
+use rgroups_core::node::RawEvent;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::io::{self};
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::OnceLock;
+use std::sync::PoisonError;
+use std::sync::RwLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 
 /// Bytes that may wait for one receiver; more are dropped.
 const QUEUE_LIMIT: usize = 64_000_000;

@@ -17,13 +17,22 @@ pub(crate) mod udp;
 
 use bind::Place;
 use faults::Faults;
-use mio::{Events, Poll, Token, Waker};
-use mping::{MpingPlan, MpingSocket};
-use rgroups_core::node::{Bound, Cast, RawEvent, RawOp};
+use mio::Events;
+use mio::Poll;
+use mio::Token;
+use mio::Waker;
+use mping::MpingPlan;
+use mping::MpingSocket;
+use rgroups_core::node::Bound;
+use rgroups_core::node::Cast;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 use tcp::Streams;
 
 const WAKER: Token = Token(0);

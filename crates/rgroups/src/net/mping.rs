@@ -1,15 +1,19 @@
 //! The sockets of MPING: requests of discovery are multicast to a group of their own, beside a
 //! transport over streams. They are few and small, and may be lost like any datagram.
 
+use super::BEACON;
+use super::BindFailure;
+use super::NetCounters;
 use super::bind::Place;
-use super::mmsg::{
-    Slots, {self},
-};
-use super::udp::{bind_multicast, on_link, open_sender};
-use super::{BEACON, BindFailure, NetCounters};
+use super::mmsg::Slots;
+use super::mmsg::{self};
+use super::udp::bind_multicast;
+use super::udp::on_link;
+use super::udp::open_sender;
 use bytes::Bytes;
+use mio::Interest;
+use mio::Registry;
 use mio::net::UdpSocket;
-use mio::{Interest, Registry};
 use rgroups_core::node::RawEvent;
 use rgroups_core::stack::net::without_scope;
 use std::io::ErrorKind;

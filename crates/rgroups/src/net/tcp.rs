@@ -3,23 +3,44 @@
 //! Connections never wait for each other: each has a queue of its own, and reading takes turns.
 //! Accepting goes on whatever one call returned; out of descriptors, it pauses for a moment.
 
+use super::BindFailure;
+use super::External;
+use super::FIRST_STREAM;
+use super::MonitorPlan;
+use super::NetCounters;
 use super::bind::Place;
 use super::faults::Faults;
-use super::tcp_conn::{Conn, Phase, READ_CHUNK, Read};
-use super::{BindFailure, External, FIRST_STREAM, MonitorPlan, NetCounters};
-use bytes::{Bytes, BytesMut};
+use super::tcp_conn::Conn;
+use super::tcp_conn::Phase;
+use super::tcp_conn::READ_CHUNK;
+use super::tcp_conn::Read;
+use bytes::Bytes;
+use bytes::BytesMut;
+use mio::Interest;
+use mio::Registry;
+use mio::Token;
 use mio::event::Event;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Registry, Token};
-use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
+use mio::net::TcpListener;
+use mio::net::TcpStream;
+use rgroups_core::node::Closing;
+use rgroups_core::node::Port;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 use rgroups_core::stack::net::ConnId;
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::io::{
-    ErrorKind, {self},
-};
+use socket2::Domain;
+use socket2::Protocol;
+use socket2::SockRef;
+use socket2::Socket;
+use socket2::Type;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::io::{self};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 const BACKLOG: i32 = 128;
 /// Connections that may be open at once; more are closed as they come.

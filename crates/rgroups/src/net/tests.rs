@@ -2,9 +2,12 @@ use super::tcp::ListenPlan;
 use super::udp::UdpPlan;
 use super::*;
 use bytes::Bytes;
-use rgroups_core::node::{Closing, Port};
+use rgroups_core::node::Closing;
+use rgroups_core::node::Port;
 use rgroups_core::stack::net::ConnId;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 
 const LOOPBACK: Place = Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
 const MONITOR: MonitorPlan = MonitorPlan { offset: 100, port_range: 3 };

@@ -5,22 +5,34 @@
 //! dropped and counted: datagrams may be lost, the protocols above repair that. No error ends
 //! reading or writing.
 
+use super::BindFailure;
+use super::External;
+use super::NetCounters;
+use super::UDP_MULTICAST;
+use super::UDP_UNICAST;
 use super::bind::Place;
 use super::faults::Faults;
-use super::mmsg::{
-    BATCH, Received, Slots, {self},
-};
-use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST};
+use super::mmsg::BATCH;
+use super::mmsg::Received;
+use super::mmsg::Slots;
+use super::mmsg::{self};
 use bytes::Bytes;
+use mio::Interest;
+use mio::Registry;
 use mio::net::UdpSocket;
-use mio::{Interest, Registry};
-use rgroups_core::node::{Cast, RawEvent};
+use rgroups_core::node::Cast;
+use rgroups_core::node::RawEvent;
 use rgroups_core::stack::net::without_scope;
-use socket2::{Domain, Protocol, Socket, Type};
-use std::io::{
-    ErrorKind, {self},
-};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use socket2::Domain;
+use socket2::Protocol;
+use socket2::Socket;
+use socket2::Type;
+use std::io::ErrorKind;
+use std::io::{self};
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
+use std::net::SocketAddr;
 
 /// System calls per socket and turn: what bounds the input of a turn.
 const RECEIVES_PER_TURN: usize = 4;

@@ -1,8 +1,15 @@
 //! How a call is made, and how it ends.
 
+use crate::Address;
+use crate::Flags;
+use crate::SendError;
 use crate::error::Diagnose;
-use crate::{Address, Flags, SendError};
-use rgroups_core::services::rpc::{Failure, MemberResponse, Reply, Status, Unreachable, Wait};
+use rgroups_core::services::rpc::Failure;
+use rgroups_core::services::rpc::MemberResponse;
+use rgroups_core::services::rpc::Reply;
+use rgroups_core::services::rpc::Status;
+use rgroups_core::services::rpc::Unreachable;
+use rgroups_core::services::rpc::Wait;
 use std::time::Duration;
 
 /// How a call is made.

@@ -1,21 +1,37 @@
 //! What programs use: a builder for handlers, and calls.
 
-use super::answers::{CallOptions, Responses, RpcError};
-use super::service::{Caller, Handler, Place, Service, bytes_of, reply_of, value_of};
+use super::answers::CallOptions;
+use super::answers::Responses;
+use super::answers::RpcError;
+use super::service::Caller;
+use super::service::Handler;
+use super::service::Place;
+use super::service::Service;
+use super::service::bytes_of;
+use super::service::reply_of;
+use super::service::value_of;
 use super::tasks::Task;
-use super::values::{MethodName, ValueCall};
+use super::values::MethodName;
+use super::values::ValueCall;
+use crate::Address;
+use crate::Channel;
+use crate::ObjectValue;
 use crate::channel::refusal;
 use crate::command_queue::Request;
 use crate::error::SendError;
-use crate::{Address, Channel, ObjectValue};
 use bytes::Bytes;
-use rgroups_core::services::rpc::{Call, Invocation, MemberResponse, Reply};
+use rgroups_core::OpResult;
+use rgroups_core::SendRefusal;
+use rgroups_core::services::rpc::Call;
+use rgroups_core::services::rpc::Invocation;
+use rgroups_core::services::rpc::MemberResponse;
+use rgroups_core::services::rpc::Reply;
 use rgroups_core::wire::Method;
-use rgroups_core::{OpResult, SendRefusal};
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
+use std::sync::PoisonError;
 use tokio::sync::oneshot;
 
 /// How many threads run handlers where nothing else is said.

@@ -1,11 +1,12 @@
 //! Which answers count.
 
 use super::service::value_of;
-use crate::{Address, ObjectValue};
-use rgroups_core::services::rpc::{
-    Reply, {self},
-};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use crate::Address;
+use crate::ObjectValue;
+use rgroups_core::services::rpc::Reply;
+use rgroups_core::services::rpc::{self};
+use std::panic::AssertUnwindSafe;
+use std::panic::catch_unwind;
 use std::sync::Arc;
 
 /// Says which values count for a call (JGroups' `RspFilter`): with [`Wait::First`](super::Wait::First) the call

@@ -1,22 +1,32 @@
 //! The handlers of a channel, and requests on their way through them.
 
-use super::dispatcher::{Dispatcher, Inner};
-use super::tasks::{Task, Tasks};
+use super::dispatcher::Dispatcher;
+use super::dispatcher::Inner;
+use super::tasks::Task;
+use super::tasks::Tasks;
 use super::turns::Turns;
 use super::values::MethodName;
+use crate::Address;
+use crate::ObjectValue;
 use crate::command_queue::Request;
 use crate::shared::Shared;
-use crate::{Address, ObjectValue};
 use bytes::Bytes;
 use rgroups_core::Command;
-use rgroups_core::services::rpc::{CallAnswer, Failure, Invocation, Reply, Requested};
-use rgroups_core::wire::{Method, Value};
+use rgroups_core::services::rpc::CallAnswer;
+use rgroups_core::services::rpc::Failure;
+use rgroups_core::services::rpc::Invocation;
+use rgroups_core::services::rpc::Reply;
+use rgroups_core::services::rpc::Requested;
+use rgroups_core::wire::Method;
+use rgroups_core::wire::Value;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::Weak;
+use std::time::Duration;
+use std::time::Instant;
 
 /// Who called a handler.
 #[derive(Clone, Debug)]

@@ -4,13 +4,23 @@
 //! wake it for any more is dropped, as it would never go on.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
+use std::panic::catch_unwind;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
-use std::{fmt, thread};
+use std::sync::Arc;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::task::Poll;
+use std::task::Wake;
+use std::task::Waker;
+use std::thread;
 
 /// A handler at work.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -160,7 +170,8 @@ impl Wake for Running {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use tokio::sync::{mpsc, oneshot};
+    use tokio::sync::mpsc;
+    use tokio::sync::oneshot;
 
     const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -1,7 +1,8 @@
 //! Calls in JGroups' own encoding of values.
 
 use crate::ObjectValue;
-use rgroups_core::wire::{Method, MethodCall};
+use rgroups_core::wire::Method;
+use rgroups_core::wire::MethodCall;
 
 /// The name or the number of a method.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

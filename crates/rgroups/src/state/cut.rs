@@ -1,8 +1,10 @@
 //! What a fetched state contains.
 
 use rgroups_core::Uuid;
-use rgroups_core::protocols::state::{Contents, Inclusion};
-use std::sync::atomic::{AtomicBool, Ordering};
+use rgroups_core::protocols::state::Contents;
+use rgroups_core::protocols::state::Inclusion;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 
 /// What a fetched state contains: the reader of events leaves it out.
 #[derive(Debug)]

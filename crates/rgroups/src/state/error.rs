@@ -1,9 +1,12 @@
 //! Why a state could not be had, or given.
 
+use crate::Address;
+use crate::View;
 use crate::error::Diagnose;
 use crate::shared::Shared;
-use crate::{Address, View};
-use rgroups_core::stack::app::{StateEnd, StateFailure, StateOutcome};
+use rgroups_core::stack::app::StateEnd;
+use rgroups_core::stack::app::StateFailure;
+use rgroups_core::stack::app::StateOutcome;
 use std::fmt;
 use std::time::Duration;
 

@@ -11,20 +11,26 @@ mod requester;
 mod socket;
 
 pub(crate) use cut::Cut;
-pub use error::{StateAttempt, StateError};
+pub use error::StateAttempt;
+pub use error::StateError;
 pub(crate) use form::Form;
 pub(crate) use provider::Outlet;
-pub use provider::{StateResponder, StateWriter};
-pub(crate) use requester::{Fetched, Inflow};
-pub use requester::{StatePart, StateReader};
-pub(crate) use socket::{Acceptor, fetch as fetch_from_socket};
+pub use provider::StateResponder;
+pub use provider::StateWriter;
+pub(crate) use requester::Fetched;
+pub(crate) use requester::Inflow;
+pub use requester::StatePart;
+pub use requester::StateReader;
+pub(crate) use socket::Acceptor;
+pub(crate) use socket::fetch as fetch_from_socket;
 
 use crate::Address;
 use crate::channel::Channel;
 use crate::command_queue::Request;
 use crate::shared::Shared;
 use bytes::Bytes;
-use rgroups_core::{Command, OpId};
+use rgroups_core::Command;
+use rgroups_core::OpId;
 use std::time::Duration;
 use tokio::sync::oneshot;
 

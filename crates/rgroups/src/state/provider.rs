@@ -1,21 +1,31 @@
 //! The state for another member: all at once, or piece by piece.
 
-use super::socket::{
-    Gift, {self},
-};
-use super::{Form, StateError, Waiting};
+use super::Form;
+use super::StateError;
+use super::Waiting;
+use super::socket::Gift;
+use super::socket::{self};
 use crate::Address;
 use crate::command_queue::Request;
 use crate::error::SendError;
 use crate::shared::Shared;
-use bytes::{Bytes, BytesMut};
-use rgroups_core::stack::app::{AnswerState, StateAnswer};
-use rgroups_core::{Command, OpResult, Uuid};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_core::Command;
+use rgroups_core::OpResult;
+use rgroups_core::Uuid;
+use rgroups_core::stack::app::AnswerState;
+use rgroups_core::stack::app::StateAnswer;
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::task::Waker;
 use tokio::sync::oneshot;
 
 /// How many bytes a writer may be ahead of what has left.

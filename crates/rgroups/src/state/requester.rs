@@ -1,18 +1,32 @@
 //! A state as it comes: from the driver, or from a connection, to whoever reads it.
 
-use super::{State, StateError};
+use super::State;
+use super::StateError;
 use crate::Address;
 use crate::command_queue::Request;
 use crate::event_queue::Item;
 use crate::shared::Shared;
-use bytes::{Bytes, BytesMut};
-use rgroups_core::stack::app::{
-    FetchState, FetchedState, StateEnd, StateFailure, TakeState, Taken,
-};
-use rgroups_core::{Command, OpId, Uuid};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::Uuid;
+use rgroups_core::stack::app::FetchState;
+use rgroups_core::stack::app::FetchedState;
+use rgroups_core::stack::app::StateEnd;
+use rgroups_core::stack::app::StateFailure;
+use rgroups_core::stack::app::TakeState;
+use rgroups_core::stack::app::Taken;
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::Weak;
+use std::task::Context;
+use std::task::Poll;
+use std::task::Waker;
 use std::time::Duration;
 
 /// How a call for a state ended in the stack.

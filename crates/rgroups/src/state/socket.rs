@@ -6,25 +6,48 @@
 //! running ahead of the other.
 
 use super::form::SocketForm;
-use super::provider::{AHEAD, Asked, Outlet};
+use super::provider::AHEAD;
+use super::provider::Asked;
+use super::provider::Outlet;
 use super::requester::Inflow;
 use crate::command_queue::Request;
 use crate::shared::Shared;
 use bytes::Bytes;
-use rgroups_core::stack::app::{StateAnswer, TakeState, Taken};
-use rgroups_core::wire::address_codec::{decode_addr, encode_addr};
-use rgroups_core::wire::{Address as WireAddress, Reader};
-use rgroups_core::{Command, OpId, Uuid};
-use socket2::{Domain, Protocol, Socket, Type};
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::Uuid;
+use rgroups_core::stack::app::StateAnswer;
+use rgroups_core::stack::app::TakeState;
+use rgroups_core::stack::app::Taken;
+use rgroups_core::wire::Address as WireAddress;
+use rgroups_core::wire::Reader;
+use rgroups_core::wire::address_codec::decode_addr;
+use rgroups_core::wire::address_codec::encode_addr;
+use socket2::Domain;
+use socket2::Protocol;
+use socket2::Socket;
+use socket2::Type;
 use std::collections::HashMap;
-use std::io::{
-    Read, Write, {self},
-};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::io::Read;
+use std::io::Write;
+use std::io::{self};
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
+use std::net::SocketAddr;
+use std::net::TcpListener;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 use tokio::sync::oneshot;
 
 /// How long a connection may take to be made, and to say who it is.
@@ -251,7 +274,9 @@ fn write_all(
 const READER: Duration = Duration::from_secs(90);
 
 fn is_pause(e: &io::Error) -> bool {
-    use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
+    use io::ErrorKind::Interrupted;
+    use io::ErrorKind::TimedOut;
+    use io::ErrorKind::WouldBlock;
     matches!(e.kind(), WouldBlock | TimedOut | Interrupted)
 }
 

@@ -2,11 +2,27 @@
 
 use crate::common;
 
-use common::{Kind, Member, await_view, cluster, config, message};
-use rgroups::core::plan::{ProtocolConfig, StackPlan};
+use common::Kind;
+use common::Member;
+use common::await_view;
+use common::cluster;
+use common::config;
+use common::message;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::ConnectError;
+use rgroups::Diagnose;
+use rgroups::Message;
+use rgroups::block_on;
+use rgroups::core::plan::ProtocolConfig;
+use rgroups::core::plan::StackPlan;
 use rgroups::core::protocols::discovery::TcpPingConfig;
-use rgroups::{Channel, Config, ConnectError, Diagnose, Message, block_on, interfaces};
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use rgroups::interfaces;
+use std::net::IpAddr;
+use std::net::Ipv6Addr;
+use std::net::SocketAddr;
+use std::net::TcpListener;
+use std::net::UdpSocket;
 
 /// Whether this machine has an IPv6 loopback address; says so if it has none.
 fn has_ipv6() -> bool {

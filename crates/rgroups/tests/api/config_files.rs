@@ -1,7 +1,11 @@
 //! Configurations from files: what they mean.
 
+use rgroups::Config;
+use rgroups::ConfigError;
+use rgroups::ConfigLoader;
+use rgroups::Setting;
+use rgroups::Severity;
 use rgroups::core::plan::StackPlan;
-use rgroups::{Config, ConfigError, ConfigLoader, Setting, Severity};
 
 fn loader() -> ConfigLoader {
     ConfigLoader::new().without_environment()

@@ -3,13 +3,26 @@
 
 use crate::common;
 
-use common::{Kind, PATIENCE, config};
-use rgroups::map::{Changes, Item, LostEntry, Map, MapError, MapEvent, ValueMap};
-use rgroups::{Channel, Config, Diagnose, ObjectValue, block_on};
+use common::Kind;
+use common::PATIENCE;
+use common::config;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Diagnose;
+use rgroups::ObjectValue;
+use rgroups::block_on;
+use rgroups::map::Changes;
+use rgroups::map::Item;
+use rgroups::map::LostEntry;
+use rgroups::map::Map;
+use rgroups::map::MapError;
+use rgroups::map::MapEvent;
+use rgroups::map::ValueMap;
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 fn ordered(kind: Kind) -> Config {
     config(kind).with_total_order().expect("it fits there")

@@ -2,9 +2,23 @@
 
 use crate::common;
 
-use common::{Kind, cluster, config, message};
-use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError, ValueCall};
-use rgroups::{Config, Flags, Message, ObjectValue, Payload, SendError, TrySendError, block_on};
+use common::Kind;
+use common::cluster;
+use common::config;
+use common::message;
+use rgroups::Config;
+use rgroups::Flags;
+use rgroups::Message;
+use rgroups::ObjectValue;
+use rgroups::Payload;
+use rgroups::SendError;
+use rgroups::TrySendError;
+use rgroups::block_on;
+use rgroups::rpc::CallOptions;
+use rgroups::rpc::Caller;
+use rgroups::rpc::Dispatcher;
+use rgroups::rpc::RpcError;
+use rgroups::rpc::ValueCall;
 
 /// A message that is numbered and then fits no datagram would hold up all that follow, for ever.
 #[test]

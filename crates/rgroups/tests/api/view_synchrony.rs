@@ -2,7 +2,11 @@
 
 use crate::common;
 
-use common::{Kind, PATIENCE, config, join, next};
+use common::Kind;
+use common::PATIENCE;
+use common::config;
+use common::join;
+use common::next;
 use rgroups::Event;
 
 #[test]

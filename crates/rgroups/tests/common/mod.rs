@@ -2,10 +2,20 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
-use rgroups::{Address, Channel, Config, Event, Events, Message, View, block_on};
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use rgroups::Address;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Event;
+use rgroups::Events;
+use rgroups::Message;
+use rgroups::View;
+use rgroups::block_on;
+use std::net::SocketAddr;
+use std::net::TcpListener;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::time::Instant;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 

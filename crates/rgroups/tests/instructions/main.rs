@@ -11,16 +11,26 @@
 mod cluster;
 mod dispatch;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 use cluster::Cluster;
+use rgroups_core::wire::Address;
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Flags;
+use rgroups_core::wire::Frame;
+use rgroups_core::wire::FrameWriter;
+use rgroups_core::wire::Header;
+use rgroups_core::wire::Message;
+use rgroups_core::wire::ProtId;
+use rgroups_core::wire::RunStart;
+use rgroups_core::wire::Uuid;
 use rgroups_core::wire::header::NakAckHeader;
-use rgroups_core::wire::{
-    Address, Body, Flags, Frame, FrameWriter, Header, Message, ProtId, RunStart, Uuid,
-};
 use std::collections::BTreeMap;
 use std::hint::black_box;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// A count may be so much larger than the recorded one.

@@ -1,10 +1,13 @@
 //! What a channel does for a multicast that has credit: its `send` ends at once, before the stack has seen
 //! the message, and those that follow each other enter the stack as one row.
 
+use rgroups_core::Command;
+use rgroups_core::OpId;
+use rgroups_core::Time;
 use rgroups_core::node::Node;
 use rgroups_core::stack::app;
-use rgroups_core::{Command, OpId, Time};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 /// What an empty message costs.
 const LEAST_COST: u64 = 128;

@@ -1,15 +1,28 @@
 //! Applications that call each other. A request names its call and says what is to be done with it; a
 //! value that is answered names the call and who answers.
 
-use super::{Cluster, Happening};
+use super::Cluster;
+use super::Happening;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Given, MadeCall};
+use crate::history::EventKind;
+use crate::history::Given;
+use crate::history::MadeCall;
 use bytes::Bytes;
-use rgroups_core::services::rpc::{
-    Call, CallAnswer, Failure, Invocation, Reply, Requested, Status, Wait,
-};
+use rgroups_core::Command;
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Time;
+use rgroups_core::Uuid;
+use rgroups_core::services::rpc::Call;
+use rgroups_core::services::rpc::CallAnswer;
+use rgroups_core::services::rpc::Failure;
+use rgroups_core::services::rpc::Invocation;
+use rgroups_core::services::rpc::Reply;
+use rgroups_core::services::rpc::Requested;
+use rgroups_core::services::rpc::Status;
+use rgroups_core::services::rpc::Wait;
 use rgroups_core::wire::Flags;
-use rgroups_core::{Command, Duration, OpId, OpResult, Time, Uuid};
 
 /// What an application does with a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,13 @@
 //! Which messages the network did what to, while a run goes on.
 
-use super::{Cluster, OnTheWay};
+use super::Cluster;
+use super::OnTheWay;
 use crate::coverage::Fate;
 use crate::network::Host;
 use bytes::Bytes;
-use rgroups_core::{Time, View, ViewId};
+use rgroups_core::Time;
+use rgroups_core::View;
+use rgroups_core::ViewId;
 use std::sync::Arc;
 
 impl Cluster {

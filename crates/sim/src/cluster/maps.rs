@@ -2,12 +2,27 @@
 
 use super::Cluster;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, MapEnd, MapFact};
-use rgroups_core::services::map::{Change, Commit, Duty, Next, Replica, Replicator, Undone};
-use rgroups_core::services::rpc::{Call, Invocation, Wait};
+use crate::history::EventKind;
+use crate::history::MapEnd;
+use crate::history::MapFact;
+use rgroups_core::AppEvent;
+use rgroups_core::Command;
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Time;
+use rgroups_core::services::map::Change;
+use rgroups_core::services::map::Commit;
+use rgroups_core::services::map::Duty;
+use rgroups_core::services::map::Next;
+use rgroups_core::services::map::Replica;
+use rgroups_core::services::map::Replicator;
+use rgroups_core::services::map::Undone;
+use rgroups_core::services::rpc::Call;
+use rgroups_core::services::rpc::Invocation;
+use rgroups_core::services::rpc::Wait;
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::wire::Flags;
-use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, Time};
 use std::collections::BTreeMap;
 
 /// Calls of maps are told from everything else that an application asks by their numbers.

@@ -1,11 +1,20 @@
 //! Applications that use objects which all members share.
 
-use super::{Cluster, Happening};
+use super::Cluster;
+use super::Happening;
 use crate::connections::Incarnation;
-use crate::history::{Asked, EventKind, ObjectCall};
-use rgroups_core::services::counter::{CounterAction, CounterCall};
-use rgroups_core::services::lock::{LockCall, LockName, LockWait};
-use rgroups_core::{Command, Duration, OpId, OpResult};
+use crate::history::Asked;
+use crate::history::EventKind;
+use crate::history::ObjectCall;
+use rgroups_core::Command;
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::counter::CounterCall;
+use rgroups_core::services::lock::LockCall;
+use rgroups_core::services::lock::LockName;
+use rgroups_core::services::lock::LockWait;
 
 /// Uses of objects are told from everything else that an application asks by their numbers.
 const USES: u64 = 1 << 42;

@@ -1,11 +1,13 @@
 //! Creates the bodies that applications send and recognises them on delivery.
 
 use crate::history::MessageId;
-use crate::payload::{
-    Kind, SMALLEST, {self},
-};
+use crate::payload::Kind;
+use crate::payload::SMALLEST;
+use crate::payload::{self};
 use rgroups_core::Uuid;
-use rgroups_core::wire::{Body, Encode, Message};
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Encode;
+use rgroups_core::wire::Message;
 use std::collections::BTreeMap;
 
 /// Sender, whether it is a multicast, kind, size.

@@ -1,11 +1,16 @@
 //! Reading gauges of running nodes, for the oracles.
 
-use super::{Cluster, Happening};
+use super::Cluster;
+use super::Happening;
 use crate::connections::Incarnation;
 use crate::history::EventKind;
+use rgroups_core::Pool;
+use rgroups_core::Query;
+use rgroups_core::Stack;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
 use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::stack::event::{Answer, WindowGauge};
-use rgroups_core::{Pool, Query, Stack, Trace, Uuid};
+use rgroups_core::stack::query::WindowGauge;
 
 impl Cluster {
     pub(super) fn sample_and_plan_next(&mut self) {
@@ -23,7 +28,7 @@ impl Cluster {
             let stack = process.node.stack();
             let mut samples = vec![EventKind::Windows(windows(stack))];
             for pool in [Pool::Multicast, Pool::Unicast] {
-                if let Some(Answer::Credits(list)) = stack.ask(&Query::Credits(pool)) {
+                if let Some(list) = stack.ask(|reply| Query::Credits(pool, reply)) {
                     samples.push(EventKind::Credits(pool, list));
                 }
             }
@@ -90,8 +95,8 @@ impl Cluster {
                     && theirs.contains(local)
                     && theirs.contains(of)
                     && theirs.id.id <= view.id.id;
-                let has = match stack.ask(&Query::DigestOf(of)) {
-                    Some(Answer::Digest(d)) => d.get(of)?.delivered,
+                let has = match stack.ask(|reply| Query::DigestOf(of, reply)) {
+                    Some(d) => d.get(of)?.delivered,
                     _ => return None,
                 };
                 (common && has < upto && !returns_later(stack.local()))
@@ -118,18 +123,15 @@ fn gauge(stack: &Stack, names: &[&str]) -> u64 {
 }
 
 fn assembling(stack: &Stack) -> u64 {
-    let of = |m: &Uuid| match stack.ask(&Query::Reassembling(*m)) {
-        Some(Answer::Bytes(bytes)) => bytes,
+    let of = |m: &Uuid| match stack.ask(|reply| Query::Reassembling(*m, reply)) {
+        Some(bytes) => bytes,
         _ => 0,
     };
     stack.group().members().iter().map(of).sum()
 }
 
 fn windows(stack: &Stack) -> Vec<WindowGauge> {
-    let answers = stack.ask_all(&Query::Windows);
-    let lists = answers.into_iter().filter_map(|a| match a {
-        Answer::Windows(list) => Some(list),
-        _ => None,
-    });
+    let answers = stack.ask_all(|reply| Query::Windows(reply));
+    let lists = answers.into_iter();
     lists.flatten().collect()
 }

@@ -2,10 +2,15 @@
 
 use super::Cluster;
 use bytes::Bytes;
-use rgroups_core::node::{Bound, Node, NodeEnv, RawEvent, RawOp};
+use rgroups_core::Command;
+use rgroups_core::Time;
+use rgroups_core::node::Bound;
+use rgroups_core::node::Node;
+use rgroups_core::node::NodeEnv;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Command, Time};
 use std::net::SocketAddr;
 
 impl Cluster {

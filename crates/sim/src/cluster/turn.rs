@@ -1,17 +1,33 @@
 //! One turn of one node: all input that has arrived, then timers, then what the node wants done.
 
+use super::Cluster;
+use super::Happening;
+use super::admission;
 use super::calls::is_call;
 use super::copies::Way;
-use super::member::{Appetite, Unread};
+use super::member::Appetite;
+use super::member::Unread;
 use super::objects::is_use;
-use super::{Cluster, Happening, admission};
-use crate::connections::{Exit, Incarnation};
-use crate::history::{EventKind, MessageId};
+use crate::addresses;
+use crate::connections::Exit;
+use crate::connections::Incarnation;
+use crate::history::EventKind;
+use crate::history::MessageId;
 use crate::network::Host;
-use crate::{addresses, panics};
+use crate::panics;
 use bytes::Bytes;
-use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
-use rgroups_core::{AppEvent, Command, Delivery, Duration, OpId, OpResult, Time, Trace};
+use rgroups_core::AppEvent;
+use rgroups_core::Command;
+use rgroups_core::Delivery;
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Time;
+use rgroups_core::Trace;
+use rgroups_core::node::Cast;
+use rgroups_core::node::Node;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 
 /// On connections the length goes before the packet.
 const LENGTH_PREFIX: usize = 4;

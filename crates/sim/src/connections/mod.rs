@@ -7,16 +7,25 @@
 mod stream;
 
 use crate::filter_stream::filter_frames;
-use crate::network::{Host, Network};
+use crate::network::Host;
+use crate::network::Network;
 use bytes::Bytes;
-use rgroups_core::node::{
-    Port, RawEvent, RawOp, {self},
-};
+use rgroups_core::Duration;
+use rgroups_core::Rng;
+use rgroups_core::Time;
+use rgroups_core::node::Port;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
+use rgroups_core::node::{self};
 use rgroups_core::stack::net::ConnId;
-use rgroups_core::{Duration, Rng, Time};
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use stream::{Closing, End, Segment, Stream};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use stream::Closing;
+use stream::End;
+use stream::Segment;
+use stream::Stream;
 
 /// One incarnation of a node: a process from its start to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,7 +5,8 @@
 mod events;
 mod waits;
 
-pub use events::{Change, Order};
+pub use events::Change;
+pub use events::Order;
 pub use waits::Wait;
 
 use crate::census::label;
@@ -165,8 +166,14 @@ impl Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::wire::header::{Header, NakAckHeader};
-    use rgroups_core::wire::{Body, Encode, FrameBody, Message, ProtId, Version};
+    use rgroups_core::wire::Body;
+    use rgroups_core::wire::Encode;
+    use rgroups_core::wire::FrameBody;
+    use rgroups_core::wire::Message;
+    use rgroups_core::wire::ProtId;
+    use rgroups_core::wire::Version;
+    use rgroups_core::wire::header::Header;
+    use rgroups_core::wire::header::NakAckHeader;
 
     fn packet() -> Bytes {
         let m = Message::multicast(Body::bytes("x"))

@@ -1,14 +1,32 @@
 //! What a node is given, and what the world learns of what it makes of it.
 
+use rgroups_core::FailureEvent;
+use crate::addresses;
 use crate::headers::kind_of;
-use crate::history::{EventKind, MessageId};
+use crate::history::EventKind;
+use crate::history::MessageId;
 use crate::network::Host;
-use crate::{addresses, payload};
+use crate::payload;
 use bytes::Bytes;
-use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::AppEvent;
+use rgroups_core::Command;
+use rgroups_core::Dir;
+use rgroups_core::Event;
+use rgroups_core::Evidence;
+use rgroups_core::OpId;
+use rgroups_core::Suspicion;
+use rgroups_core::Time;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
+use rgroups_core::node::Cast;
+use rgroups_core::node::Node;
+use rgroups_core::node::RawEvent;
+use rgroups_core::node::RawOp;
 use rgroups_core::stack::app;
-use rgroups_core::wire::{Body, Flags, Frame, Message};
-use rgroups_core::{AppEvent, Command, Dir, Event, Evidence, OpId, Suspicion, Time, Trace, Uuid};
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Flags;
+use rgroups_core::wire::Frame;
+use rgroups_core::wire::Message;
 
 /// What a node is given.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,7 +86,7 @@ pub(super) fn feed(
         Input::Suspect(who) => {
             let (by, why) = (node.stack().local(), Evidence::NobodyListens);
             let suspicion = Suspicion { member: who, by, why };
-            node.stack_mut().inject_event(now, 0, Dir::Up, Event::Suspect(vec![suspicion]));
+            node.stack_mut().inject_event(now, 0, Dir::Up, Event::Failure(FailureEvent::Suspect(vec![suspicion])));
         }
         Input::Tick => {}
         #[cfg(feature = "mutants")]

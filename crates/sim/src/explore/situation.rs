@@ -2,14 +2,22 @@
 
 use super::input::Input;
 use super::memo::Memo;
-use super::world::{World, record};
-use crate::history::{EventKind, Fact, History, MessageId, SentMessage};
+use super::world::World;
+use super::world::record;
+use crate::addresses;
+use crate::history::EventKind;
+use crate::history::Fact;
+use crate::history::History;
+use crate::history::MessageId;
+use crate::history::SentMessage;
 use crate::network::Host;
-use crate::{addresses, payload};
-use rgroups_core::node::{Bound, NodeEnv};
+use crate::payload;
+use rgroups_core::Duration;
+use rgroups_core::Rng;
+use rgroups_core::node::Bound;
+use rgroups_core::node::NodeEnv;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Duration, Rng};
 
 /// Which member is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,16 +3,25 @@
 //! answered is lost. Judged where the stack has PRIMARY, whose views form one chain; where a quorum of
 //! processes begins a new chain, counters begin anew, and what comes after is not judged.
 
-use super::objects::{Availability, Timeouts, not_linearizable};
-use super::{Limit, Violation, primary};
+use super::Limit;
+use super::Violation;
+use super::objects::Availability;
+use super::objects::Timeouts;
+use super::objects::not_linearizable;
+use super::primary;
 use crate::connections::Incarnation;
-use crate::history::{Asked, EventKind, History, ObjectCall};
-use crate::linear::models::{Counter, CounterOp};
-use crate::linear::{
-    Call, {self},
-};
-use rgroups_core::services::counter::{CounterAction, CounterFailure};
-use rgroups_core::{OpResult, Time};
+use crate::history::Asked;
+use crate::history::EventKind;
+use crate::history::History;
+use crate::history::ObjectCall;
+use crate::linear::Call;
+use crate::linear::models::Counter;
+use crate::linear::models::CounterOp;
+use crate::linear::{self};
+use rgroups_core::OpResult;
+use rgroups_core::Time;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::counter::CounterFailure;
 use std::collections::BTreeMap;
 
 /// A use of a counter.
@@ -136,7 +145,10 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::{Duration, OpId, Trace, ViewId};
+    use rgroups_core::Duration;
+    use rgroups_core::OpId;
+    use rgroups_core::Trace;
+    use rgroups_core::ViewId;
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);

@@ -2,10 +2,13 @@
 
 use super::Limit;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History};
-use rgroups_core::stack::event::WindowKind;
-use rgroups_core::{Uuid, View};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::history::EventKind;
+use crate::history::History;
+use rgroups_core::Uuid;
+use rgroups_core::View;
+use rgroups_core::stack::query::WindowKind;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// Every sample of unread bytes as (position, receiver, sender, bytes, limit).
 ///

@@ -60,7 +60,8 @@ impl Floors {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Limit, tally};
+    use super::super::Limit;
+    use super::super::tally;
     use super::*;
 
     #[test]

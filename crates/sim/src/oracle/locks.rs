@@ -5,14 +5,27 @@
 //! ends. A process that stood still or was slow meanwhile has it until it can no longer trust the last
 //! primary view that it knew: from then on only it does not know.
 
-use super::faults::{Faults, Kind, Span, slowest};
-use super::objects::{Availability, Timeouts};
+use super::Limit;
+use super::Violation;
+use super::faults::Faults;
+use super::faults::Kind;
+use super::faults::Span;
+use super::faults::slowest;
+use super::objects::Availability;
+use super::objects::Timeouts;
 use super::primary::Chains;
-use super::{Limit, Violation, tally};
+use super::tally;
 use crate::connections::Incarnation;
-use crate::history::{Asked, EventKind, History, ObjectCall};
+use crate::history::Asked;
+use crate::history::EventKind;
+use crate::history::History;
+use crate::history::ObjectCall;
+use rgroups_core::Duration;
+use rgroups_core::OpResult;
+use rgroups_core::PrimaryStatus;
+use rgroups_core::Time;
+use rgroups_core::Trace;
 use rgroups_core::services::lock::LockFailure;
-use rgroups_core::{Duration, OpResult, PrimaryStatus, Time, Trace};
 use std::collections::BTreeMap;
 
 /// More than a clock is wrong by within one lease.
@@ -223,8 +236,10 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
+    use rgroups_core::Duration;
+    use rgroups_core::OpId;
+    use rgroups_core::ViewId;
     use rgroups_core::services::lock::LockLoss;
-    use rgroups_core::{Duration, OpId, ViewId};
 
     fn begin(h: &mut History, by: Incarnation, n: u64) {
         let asked = Asked::Lock { hold: Duration::from_secs(1) };

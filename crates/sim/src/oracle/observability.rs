@@ -1,11 +1,17 @@
 //! N1: what goes wrong is told. An exclusion has an accusation, a merge is shown to everybody whom it
 //! concerns, and a sender that stands still hears for whom.
 
-use super::faults::{by, is_within};
-use super::{Limit, Violation, tally};
+use super::Limit;
+use super::Violation;
+use super::faults::by;
+use super::faults::is_within;
+use super::tally;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History};
-use rgroups_core::{Duration, Trace, Uuid};
+use crate::history::EventKind;
+use crate::history::History;
+use rgroups_core::Duration;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
 use std::collections::BTreeSet;
 
 /// No line stands still for so long without a word.

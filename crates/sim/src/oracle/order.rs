@@ -2,12 +2,18 @@
 //! install the same views one after the other. That nothing is lost or comes twice is C1 to C6,
 //! and D2 (`sequencer`).
 
-use super::{Limit, Violation, tally};
+use super::Limit;
+use super::Violation;
+use super::tally;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, MessageId};
+use crate::history::EventKind;
+use crate::history::History;
+use crate::history::MessageId;
+use rgroups_core::Trace;
+use rgroups_core::ViewId;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Trace, ViewId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// What one member delivered in one view.
 struct Stay {

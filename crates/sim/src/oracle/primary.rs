@@ -1,13 +1,23 @@
 //! P: primary views, where the stack has PRIMARY. Never two at a time, one chain, and in the end
 //! everybody knows.
 
+use super::Limit;
+use super::Violation;
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::{Limit, Violation, tally};
+use super::tally;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, Phase};
-use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
-use rgroups_core::{PrimaryStatus, Time, Trace, Uuid, View, ViewId};
+use crate::history::EventKind;
+use crate::history::History;
+use crate::history::Phase;
+use rgroups_core::PrimaryStatus;
+use rgroups_core::Time;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
+use rgroups_core::View;
+use rgroups_core::ViewId;
+use rgroups_core::protocols::primary::Minority;
+use rgroups_core::protocols::primary::PrimaryPolicy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -402,7 +412,8 @@ mod tests {
 
     #[test]
     fn p2_follows_the_configured_policy() {
-        use PrimaryPolicy::{KeepOldest, StaticQuorum};
+        use PrimaryPolicy::KeepOldest;
+        use PrimaryPolicy::StaticQuorum;
         for (policy, quorum, next, allowed) in [
             (StaticQuorum, 2, &[B, C][..], true),
             (StaticQuorum, 3, &[B, C], false),
@@ -432,7 +443,8 @@ mod tests {
 
     #[test]
     fn only_a_static_quorum_that_needs_restarted_processes_begins_a_new_chain() {
-        use PrimaryPolicy::{KeepMajority, StaticQuorum};
+        use PrimaryPolicy::KeepMajority;
+        use PrimaryPolicy::StaticQuorum;
         let restarted = Uuid::new(7, 7);
         let first = view(3, A, &[A, B, C]);
         let second = view(4, A, &[A, B]);

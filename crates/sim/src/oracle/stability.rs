@@ -1,11 +1,14 @@
 //! G: stability and digests. Nothing is discarded that a member may still need.
 
-use super::{Violation, tally};
+use super::Violation;
+use super::tally;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History};
+use crate::history::EventKind;
+use crate::history::History;
 use crate::transcript;
-use rgroups_core::stack::event::WindowKind;
-use rgroups_core::{Trace, Uuid};
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
+use rgroups_core::stack::query::WindowKind;
 use std::collections::BTreeMap;
 
 /// Checks G1, G2 and G3.
@@ -64,7 +67,7 @@ pub fn check(h: &History) -> Vec<Violation> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::stack::event::WindowGauge;
+    use rgroups_core::stack::query::WindowGauge;
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h))

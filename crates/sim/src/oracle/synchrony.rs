@@ -4,16 +4,28 @@
 //! The event is checked too, as `C11b/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every synchronous view change counts as a case.
 
+use super::Conditions;
+use super::Limit;
+use super::Violation;
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
+use super::tails::NEARLY_A_SECOND;
+use super::tails::waited_since;
+use super::tails::was_unreachable;
+use super::tally;
 use super::transfers::Transfers;
-use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::{EventKind, Fact, History, MessageId, Phase};
+use crate::history::EventKind;
+use crate::history::Fact;
+use crate::history::History;
+use crate::history::MessageId;
+use crate::history::Phase;
+use rgroups_core::Trace;
+use rgroups_core::View;
+use rgroups_core::ViewId;
 use rgroups_core::types::capabilities;
-use rgroups_core::{Trace, View, ViewId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -275,7 +287,11 @@ fn difference(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{conditions, deliver, names, push, send};
+    use super::super::made::conditions;
+    use super::super::made::deliver;
+    use super::super::made::names;
+    use super::super::made::push;
+    use super::super::made::send;
     use super::*;
     use crate::network::Host;
     use rgroups_core::Uuid;

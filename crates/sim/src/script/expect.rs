@@ -4,11 +4,16 @@
 
 use super::parse::Words;
 use crate::cluster::Cluster;
-use crate::history::{EventKind, Fact};
+use crate::history::EventKind;
+use crate::history::Fact;
 use crate::swarm::is_one_group;
 use crate::transcript;
-use rgroups_core::stack::event::{Answer, WindowKind};
-use rgroups_core::{Duration, Pool, Query, Trace, Uuid};
+use rgroups_core::Duration;
+use rgroups_core::Pool;
+use rgroups_core::Query;
+use rgroups_core::Trace;
+use rgroups_core::Uuid;
+use rgroups_core::stack::query::WindowKind;
 
 /// A condition, and how long it may take to come true.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -239,12 +244,11 @@ fn views(c: &Cluster, node: &str) -> usize {
 
 fn held_bytes(c: &Cluster, node: &str) -> u64 {
     let Some(node) = c.node(node) else { return 0 };
-    let answers = node.stack().ask_all(&Query::Windows);
+    let answers = node.stack().ask_all(|reply| Query::Windows(reply));
     let bytes = answers.into_iter().map(|a| match a {
-        Answer::Windows(list) => {
+        list => {
             list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum()
         }
-        _ => 0,
     });
     bytes.sum()
 }
@@ -252,9 +256,7 @@ fn held_bytes(c: &Cluster, node: &str) -> u64 {
 /// Accounts between running nodes whose parts do not add up to the maximum.
 fn broken_accounts(c: &Cluster) -> Vec<String> {
     let account = |of: &str, pool: Pool, with: Uuid| {
-        let Answer::Credits(list) = c.node(of)?.stack().ask(&Query::Credits(pool))? else {
-            return None;
-        };
+        let list = c.node(of)?.stack().ask(|reply| Query::Credits(pool, reply))?;
         list.into_iter().find(|a| a.peer == with)
     };
     let id = |name: &str| c.life(name).map(|l| c.history().id(l));

@@ -22,18 +22,29 @@ mod report;
 
 pub(crate) use parse::Words;
 
-use crate::cluster::{Appetite, Cluster, Outgoing, Settings, transport_addresses};
-use crate::filter::{Action, Pattern, Rule};
+use crate::cluster::Appetite;
+use crate::cluster::Cluster;
+use crate::cluster::Outgoing;
+use crate::cluster::Settings;
+use crate::cluster::transport_addresses;
+use crate::filter::Action;
+use crate::filter::Pattern;
+use crate::filter::Rule;
 use crate::network::Link;
-use crate::oracle::{
-    Conditions, {self},
-};
-use parse::{Diet, Line, NodeVerb, RuleLine, SendLine};
+use crate::oracle::Conditions;
+use crate::oracle::{self};
+use parse::Diet;
+use parse::Line;
+use parse::NodeVerb;
+use parse::RuleLine;
+use parse::SendLine;
+use rgroups_core::Duration;
+use rgroups_core::SyncLevel;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::frag::Frag2Config;
 use rgroups_core::stack::app::AckOptions;
-use rgroups_core::types::attributes::{AttrValue, ByteSize};
-use rgroups_core::{Duration, SyncLevel};
+use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::attributes::ByteSize;
 use std::fmt;
 use std::path::Path;
 

@@ -1,8 +1,14 @@
 //! Chooses the task of each seed.
 
-use super::{Configuration, Feature, Profile, Stack, Task, Transport};
+use super::Configuration;
+use super::Feature;
+use super::Profile;
+use super::Stack;
+use super::Task;
+use super::Transport;
 use rgroups_core::Rng;
-use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
+use rgroups_core::protocols::primary::Minority;
+use rgroups_core::protocols::primary::PrimaryPolicy;
 use std::collections::BTreeMap;
 
 /// Maps seeds to tasks.

@@ -12,18 +12,31 @@ mod run;
 mod saved;
 mod shrink;
 
-pub use draw::{Action, Configuration, Workload};
+pub use draw::Action;
+pub use draw::Configuration;
+pub use draw::Workload;
 pub use feature::Feature;
-pub use generator::{Generator, Tasks};
-pub use plan::{Stack, Transport};
-pub use pool::{Summary, run};
+pub use generator::Generator;
+pub use generator::Tasks;
+pub use plan::Stack;
+pub use plan::Transport;
+pub use pool::Summary;
+pub use pool::run;
+pub use run::Outcome;
+pub use run::Stats;
 pub(crate) use run::is_one_group;
-pub use run::{Outcome, Stats, packing_changes_nothing, replay, run_configuration, run_seed};
+pub use run::packing_changes_nothing;
+pub use run::replay;
+pub use run::run_configuration;
+pub use run::run_seed;
 pub use saved::attribute;
 
-pub use shrink::{Selection, Shrunk, shrink};
+pub use shrink::Selection;
+pub use shrink::Shrunk;
+pub use shrink::shrink;
 
-use rgroups_core::protocols::primary::{Minority, PrimaryPolicy};
+use rgroups_core::protocols::primary::Minority;
+use rgroups_core::protocols::primary::PrimaryPolicy;
 use rgroups_core::types::attributes::AttrValue;
 use std::fmt;
 use std::str::FromStr;

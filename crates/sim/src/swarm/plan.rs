@@ -4,14 +4,17 @@
 use super::Configuration;
 use crate::cluster::transport_addresses;
 use crate::oracle::Windows;
+use rgroups_core::Duration;
+use rgroups_core::Rng;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::{Minority, PrimaryConfig};
+use rgroups_core::protocols::primary::Minority;
+use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::services::counter::CounterConfig;
 use rgroups_core::services::lock::LockConfig;
-use rgroups_core::types::attributes::{AttrValue, ByteSize};
-use rgroups_core::{Duration, Rng};
+use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::attributes::ByteSize;
 use std::str::FromStr;
 
 /// How nodes reach each other.

@@ -1,19 +1,28 @@
 //! An acknowledgement or a flush covers every earlier reliable message, whichever path it took.
 
+use rgroups_core::Command;
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::SyncLevel;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app::{
-    SyncEnd, SyncOutcome, {self},
-};
-use rgroups_core::wire::{
-    Body, Flags, {self},
-};
-use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel};
-use rgroups_sim::cluster::{Appetite, transport_addresses};
-use rgroups_sim::history::{EventKind, Fact, MessageId};
+use rgroups_core::stack::app::SyncEnd;
+use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::stack::app::{self};
+use rgroups_core::wire::Body;
+use rgroups_core::wire::Flags;
+use rgroups_core::wire::{self};
+use rgroups_sim::Cluster;
+use rgroups_sim::Outgoing;
+use rgroups_sim::Settings;
+use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::Fact;
+use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
-use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);

@@ -3,10 +3,17 @@
 use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::app::AckOptions;
 
-use rgroups_core::stack::event::{Answer, Query, WindowKind};
-use rgroups_core::{Duration, Rng, SyncLevel};
-use rgroups_sim::cluster::{Appetite, Cluster, Outgoing, Settings};
-use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_core::Duration;
+use rgroups_core::Rng;
+use rgroups_core::SyncLevel;
+use rgroups_core::stack::query::Query;
+use rgroups_core::stack::query::WindowKind;
+use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Cluster;
+use rgroups_sim::cluster::Outgoing;
+use rgroups_sim::cluster::Settings;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::MessageId;
 
 const NAMES: [&str; 3] = ["A", "B", "C"];
 const SECOND: Duration = Duration::from_secs(1);
@@ -34,11 +41,8 @@ fn delivered(c: &Cluster, name: &str) -> Vec<MessageId> {
 
 /// Payload bytes of multicasts that `name` still keeps, as a sender or for others.
 fn kept(c: &Cluster, name: &str) -> u64 {
-    let answers = c.node(name).expect("it runs").stack().ask_all(&Query::Windows);
-    let lists = answers.into_iter().filter_map(|a| match a {
-        Answer::Windows(list) => Some(list),
-        _ => None,
-    });
+    let answers = c.node(name).expect("it runs").stack().ask_all(|reply| Query::Windows(reply));
+    let lists = answers.into_iter();
     lists.flatten().filter(|w| w.kind == WindowKind::Multicast).map(|w| w.bytes).sum()
 }
 

@@ -1,14 +1,23 @@
 //! Calls of methods while members crash, hang, part and come together again: every call ends by its
 //! deadline, with a status for every target that agrees with what happened there.
 
+use rgroups_core::Duration;
+use rgroups_core::OpId;
+use rgroups_core::OpResult;
+use rgroups_core::Time;
+use rgroups_core::Uuid;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::rpc::{MemberResponse, Status, Wait};
-use rgroups_core::{Duration, OpId, OpResult, Time, Uuid};
-use rgroups_sim::cluster::{Cluster, Handling, Settings};
+use rgroups_core::services::rpc::MemberResponse;
+use rgroups_core::services::rpc::Status;
+use rgroups_core::services::rpc::Wait;
+use rgroups_sim::cluster::Cluster;
+use rgroups_sim::cluster::Handling;
+use rgroups_sim::cluster::Settings;
 use rgroups_sim::connections::Incarnation;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);
 const WITHIN: Duration = Duration::from_secs(2);

@@ -1,12 +1,17 @@
 //! Locks and counters in heavy use while one coordinator after the other dies.
 
-use rgroups_core::plan::{ProtocolConfig, StackPlan};
-use rgroups_core::services::counter::{CounterAction, CounterConfig};
+use rgroups_core::Duration;
+use rgroups_core::OpResult;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::StackPlan;
+use rgroups_core::services::counter::CounterAction;
+use rgroups_core::services::counter::CounterConfig;
 use rgroups_core::services::lock::LockConfig;
-use rgroups_core::{Duration, OpResult};
+use rgroups_sim::Cluster;
+use rgroups_sim::Settings;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
-use rgroups_sim::{Cluster, Settings, oracle};
+use rgroups_sim::oracle;
 
 const MS: Duration = Duration::from_millis(1);
 const NAMES: [&str; 3] = ["A", "B", "C"];

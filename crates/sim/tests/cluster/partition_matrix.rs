@@ -2,14 +2,19 @@
 //! dies meanwhile: one view again within 15 s of the healing, never two primary views, and no oracle
 //! finds anything. Prints the table; `RGROUPS_WRITE_TABLE=1` writes it to docs/partition-matrix.md.
 
+use rgroups_core::Duration;
+use rgroups_core::PrimaryStatus;
+use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
-use rgroups_core::{Duration, PrimaryStatus, Trace};
-use rgroups_sim::cluster::{Cluster, Outgoing, Settings, transport_addresses};
-use rgroups_sim::history::{EventKind, Phase};
-use rgroups_sim::oracle::{
-    Conditions, {self},
-};
+use rgroups_sim::cluster::Cluster;
+use rgroups_sim::cluster::Outgoing;
+use rgroups_sim::cluster::Settings;
+use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::Phase;
+use rgroups_sim::oracle::Conditions;
+use rgroups_sim::oracle::{self};
 use std::fmt::Write as _;
 
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];

@@ -2,15 +2,33 @@
 
 use crate::state_common;
 
+use rgroups_core::OpResult;
+use rgroups_core::SyncLevel;
+use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::services::rpc::{Failure, Status, Wait};
-use rgroups_core::stack::app::{AckOptions, StateEnd, StateOutcome};
-use rgroups_core::{OpResult, SyncLevel, Trace};
-use rgroups_sim::cluster::{Appetite, Cluster, Handling, Outgoing, Provision, StateEnded};
-use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_core::services::rpc::Failure;
+use rgroups_core::services::rpc::Status;
+use rgroups_core::services::rpc::Wait;
+use rgroups_core::stack::app::AckOptions;
+use rgroups_core::stack::app::StateEnd;
+use rgroups_core::stack::app::StateOutcome;
+use rgroups_sim::cluster::Appetite;
+use rgroups_sim::cluster::Cluster;
+use rgroups_sim::cluster::Handling;
+use rgroups_sim::cluster::Outgoing;
+use rgroups_sim::cluster::Provision;
+use rgroups_sim::cluster::StateEnded;
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;
-use state_common::{SECOND, all_know_the_same, ends, id, ms, plan, traffic};
+use state_common::SECOND;
+use state_common::all_know_the_same;
+use state_common::ends;
+use state_common::id;
+use state_common::ms;
+use state_common::plan;
+use state_common::traffic;
 
 fn cluster(seed: u64, names: &[&str], link: Link) -> Cluster {
     state_common::cluster(seed, names, link, plan())

@@ -5,12 +5,16 @@
 //! RGROUPS_REWRITE=1 cargo test --profile swarm -p rgroups-sim --test cluster view_change_cost::
 //! ```
 
+use rgroups_core::Duration;
+use rgroups_core::Time;
+use rgroups_core::Trace;
+use rgroups_core::View;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::{Duration, Time, Trace, View};
+use rgroups_sim::Cluster;
+use rgroups_sim::Settings;
 use rgroups_sim::connections::Incarnation;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
-use rgroups_sim::{Cluster, Settings};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,12 @@
 //! Admission to the group (WIRE §26): AUTH.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use bytes::Bytes;
 

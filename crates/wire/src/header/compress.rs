@@ -1,6 +1,10 @@
 //! Compression (WIRE §28).
 
-use crate::{Decode, Decoded, Encode, Reader, Writer};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 
 /// A compressed payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,15 @@
 //! Requests and responses of remote calls (WIRE §30.1).
 
 use super::kinds::wire_kinds;
-use crate::address_codec::{decode_addrs, encode_addrs};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addrs;
+use crate::address_codec::encode_addrs;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec::Vec;
 
 /// Request correlator header.

@@ -2,10 +2,16 @@
 //! payload; these headers travel in clear.
 
 use super::kinds::wire_kinds;
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use bytes::Bytes;
 
 /// Encryption header.

@@ -1,7 +1,8 @@
 //! Flow control (WIRE §18).
 
 use super::kinds::wire_kinds;
-use crate::{Encode, Writer};
+use crate::Encode;
+use crate::Writer;
 
 /// Flow control; the amount is the message's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,17 @@
 //! Failure detection over sockets (WIRE §12.1, §12.4).
 
 use super::kinds::wire_kinds;
-use crate::address_codec::{decode_addr, decode_addr_seq, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::IpAddress;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::decode_addr_seq;
+use crate::address_codec::encode_addr;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, IpAddress, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 

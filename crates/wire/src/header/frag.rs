@@ -1,7 +1,11 @@
 //! Fragments (WIRE §19): FRAG2, FRAG4 and FRAG3.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// A fragment of a message (FRAG2, FRAG4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

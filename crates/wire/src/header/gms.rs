@@ -1,8 +1,15 @@
 //! Group membership (WIRE §17.1).
 
 use super::kinds::wire_kinds;
-use crate::address_codec::{decode_addr, encode_addr};
-use crate::{Address, Decode, Decoded, Encode, MergeId, Reader, Writer};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::MergeId;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 
 /// Group membership.
 #[derive(Clone, Debug, PartialEq, Eq)]

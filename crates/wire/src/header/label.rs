@@ -1,6 +1,11 @@
 //! The one-line form of a header: `GMS:VIEW`, `NAKACK2:MSG#12`, `TP:demo`.
 
-use super::{Header, Merge3Header, NakAckHeader, Rtt, TpHeader, UnicastHeader};
+use super::Header;
+use super::Merge3Header;
+use super::NakAckHeader;
+use super::Rtt;
+use super::TpHeader;
+use super::UnicastHeader;
 use crate::ProtId;
 use core::fmt;
 

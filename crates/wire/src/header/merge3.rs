@@ -1,9 +1,16 @@
 //! Finding split groups (WIRE §11).
 
-use crate::address_codec::{decode_ip_addr, encode_ip_addr};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::IpAddress;
+use crate::Reader;
+use crate::ViewId;
+use crate::Writer;
+use crate::address_codec::decode_ip_addr;
+use crate::address_codec::encode_ip_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, IpAddress, Reader, ViewId, Writer};
 use alloc::string::String;
 
 /// MERGE3 header.

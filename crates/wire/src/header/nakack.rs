@@ -1,9 +1,15 @@
 //! Reliable multicast (WIRE §14): the header of NAKACK2, NAKACK3 and NAKACK4.
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 
 /// Reliable multicast.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,12 @@
 //! Discovery (WIRE §10.1): the header of PING, TCPPING, MPING and their kin.
 
 use super::kinds::wire_kinds;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 
 /// Discovery header.

@@ -1,8 +1,16 @@
 //! Messages between sites (WIRE §24): RELAY2 and RELAY3.
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Flags;
+use crate::Headers;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Flags, Headers, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -1,7 +1,11 @@
 //! Synchronous sends (WIRE §20).
 
 use super::kinds::wire_kinds;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 
 /// Synchronous sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

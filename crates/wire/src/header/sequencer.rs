@@ -1,8 +1,12 @@
 //! Total order (WIRE §22): SEQUENCER and SEQUENCER2.
 
 use super::kinds::wire_kinds;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// Total order through the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

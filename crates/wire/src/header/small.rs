@@ -1,8 +1,14 @@
 //! Headers of a field or two (WIRE §25, §32).
 
-use crate::address_codec::{decode_addr, encode_addr};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 use crate::primitive::WriteExt;
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -1,8 +1,13 @@
 //! Stability (WIRE §16).
 
 use super::kinds::wire_kinds;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::ViewId;
+use crate::Writer;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, ViewId, Writer};
 
 /// Stability.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,14 @@
 //! State transfer (WIRE §21): STATE_TRANSFER, STATE and STATE_SOCK.
 
 use super::kinds::wire_kinds;
+use crate::Decode;
+use crate::Decoded;
+use crate::Digest;
+use crate::Encode;
+use crate::IpAddress;
+use crate::Reader;
+use crate::Writer;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Digest, Encode, IpAddress, Reader, Writer};
 
 /// State transfer in one message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,12 @@
 //! The transport's header: which cluster a message belongs to (WIRE §5.4), and round-trip probes.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 use bytes::Bytes;
 
 /// Which cluster a message belongs to; also carries round-trip probes.

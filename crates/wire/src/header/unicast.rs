@@ -1,8 +1,12 @@
 //! Reliable unicast (WIRE §15): the header of UNICAST3 and UNICAST4.
 
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
-use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// Reliable unicast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

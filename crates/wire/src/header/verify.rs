@@ -1,8 +1,14 @@
 //! Verification of a suspect (WIRE §12.3).
 
 use super::kinds::wire_kinds;
-use crate::address_codec::{decode_addr, encode_addr};
-use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
+use crate::Address;
+use crate::Decode;
+use crate::Decoded;
+use crate::Encode;
+use crate::Reader;
+use crate::Writer;
+use crate::address_codec::decode_addr;
+use crate::address_codec::encode_addr;
 
 /// Verification of a suspect.
 #[derive(Clone, Debug, PartialEq, Eq)]

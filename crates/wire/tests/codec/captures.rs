@@ -4,9 +4,17 @@
 use crate::net;
 
 use bytes::Bytes;
-use net::{Capture, Datagram, Stream};
-use rgroups_wire::tcp::{FdSock2Frame, Handshake, StreamDecoder, StreamItem};
-use rgroups_wire::{Decode, DecodeErrorKind, Encode, Frame};
+use net::Capture;
+use net::Datagram;
+use net::Stream;
+use rgroups_wire::Decode;
+use rgroups_wire::DecodeErrorKind;
+use rgroups_wire::Encode;
+use rgroups_wire::Frame;
+use rgroups_wire::tcp::FdSock2Frame;
+use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::StreamDecoder;
+use rgroups_wire::tcp::StreamItem;
 
 /// Everything of one capture.
 #[derive(Default, Debug, PartialEq)]

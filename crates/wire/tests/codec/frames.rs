@@ -1,11 +1,29 @@
 //! Packets: what the sender's fast path writes, what a receiver makes of lists, and how they look.
 
-use bytes::{Bytes, BytesMut};
-use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
-use rgroups_wire::{
-    Address, Body, DecodeErrorKind, Digest, Encode, Flags, Frame, FrameBody, FrameWriter, Header,
-    MAX_MESSAGES, Message, Object, ProtId, SeqnoList, Uuid, Value, Version, show_frame,
-};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::Address;
+use rgroups_wire::Body;
+use rgroups_wire::DecodeErrorKind;
+use rgroups_wire::Digest;
+use rgroups_wire::Encode;
+use rgroups_wire::Flags;
+use rgroups_wire::Frame;
+use rgroups_wire::FrameBody;
+use rgroups_wire::FrameWriter;
+use rgroups_wire::Header;
+use rgroups_wire::MAX_MESSAGES;
+use rgroups_wire::Message;
+use rgroups_wire::Object;
+use rgroups_wire::ProtId;
+use rgroups_wire::SeqnoList;
+use rgroups_wire::Uuid;
+use rgroups_wire::Value;
+use rgroups_wire::Version;
+use rgroups_wire::header::NakAckHeader;
+use rgroups_wire::header::Rtt;
+use rgroups_wire::header::TpHeader;
+use rgroups_wire::show_frame;
 
 fn member(n: u64) -> Address {
     Uuid::new(n << 32, n).into()

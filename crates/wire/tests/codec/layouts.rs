@@ -2,12 +2,17 @@
 //! read to its last byte by its layout alone.
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
-use crate::{common as vectors, net};
+use crate::common as vectors;
+use crate::net;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::Frame;
+use rgroups_wire::Header;
+use rgroups_wire::ProtId;
+use rgroups_wire::Reader;
 use rgroups_wire::header::class;
 use rgroups_wire::layout::layout;
-use rgroups_wire::{Frame, Header, ProtId, Reader};
 use std::collections::BTreeSet;
 
 /// Reads a header, magic id first, and notes the class.

@@ -1,6 +1,7 @@
 //! A small reader of pcap files: IPv4 with fragments, UDP, TCP streams put together.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 

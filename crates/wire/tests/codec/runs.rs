@@ -1,12 +1,25 @@
 //! Rows: the bytes are those of a list of messages, and whatever is not exactly a row is none.
 #![allow(clippy::unwrap_used, reason = "the packets are made here")]
 
-use bytes::{Bytes, BytesMut};
-use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
-use rgroups_wire::{
-    Address, Body, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RunStart, Uuid,
-    Version, Wrapped, fuzzing,
-};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::Address;
+use rgroups_wire::Body;
+use rgroups_wire::Encode;
+use rgroups_wire::Flags;
+use rgroups_wire::Frame;
+use rgroups_wire::FrameBody;
+use rgroups_wire::Header;
+use rgroups_wire::Message;
+use rgroups_wire::ProtId;
+use rgroups_wire::RunStart;
+use rgroups_wire::Uuid;
+use rgroups_wire::Version;
+use rgroups_wire::Wrapped;
+use rgroups_wire::fuzzing;
+use rgroups_wire::header::NakAckHeader;
+use rgroups_wire::header::Rtt;
+use rgroups_wire::header::TpHeader;
 
 const FROM: Uuid = Uuid::new(7 << 32, 7);
 const DEMO: Bytes = Bytes::from_static(b"demo");

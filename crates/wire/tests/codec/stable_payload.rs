@@ -5,10 +5,19 @@
 use crate::common;
 
 use bytes::Bytes;
-use common::{Vector, hex, own_vectors, unhex};
-use rgroups_wire::{
-    Address, Changes, Decode, Digest, Encode, SeqnoPair, StablePayload, StablePayloadKind, Uuid,
-};
+use common::Vector;
+use common::hex;
+use common::own_vectors;
+use common::unhex;
+use rgroups_wire::Address;
+use rgroups_wire::Changes;
+use rgroups_wire::Decode;
+use rgroups_wire::Digest;
+use rgroups_wire::Encode;
+use rgroups_wire::SeqnoPair;
+use rgroups_wire::StablePayload;
+use rgroups_wire::StablePayloadKind;
+use rgroups_wire::Uuid;
 use serde_json::Value as Json;
 
 fn pairs(v: &Json, repeat: u64) -> Vec<SeqnoPair> {
@@ -87,7 +96,10 @@ fn what_makes_no_sense_is_an_error() {
 
 #[test]
 fn the_first_byte_tells_the_kinds_apart() {
-    use StablePayloadKind::{MergeBoundary, Report, TailRepair, Vector};
+    use StablePayloadKind::MergeBoundary;
+    use StablePayloadKind::Report;
+    use StablePayloadKind::TailRepair;
+    use StablePayloadKind::Vector;
     for kind in [TailRepair, Report, Vector, MergeBoundary] {
         assert_eq!(StablePayloadKind::of(&[kind.to_wire(), 9]), Some(kind));
     }

@@ -1,10 +1,16 @@
 //! Connections as an acceptor and a connector see them.
 
-use bytes::{Bytes, BytesMut};
-use rgroups_wire::tcp::{
-    FdSock2Frame, Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
-};
-use rgroups_wire::{DecodeErrorKind, Encode, Version};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::DecodeErrorKind;
+use rgroups_wire::Encode;
+use rgroups_wire::Version;
+use rgroups_wire::tcp::FdSock2Frame;
+use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::StreamDecoder;
+use rgroups_wire::tcp::StreamItem;
+use rgroups_wire::tcp::encode_frame_length;
+use rgroups_wire::tcp::encode_graceful_close;
 use std::net::SocketAddr;
 
 fn handshake(version: Version, peer: &str) -> Bytes {

@@ -3,7 +3,9 @@
 
 use crate::common;
 
-use common::{own_vectors, reencode, vectors};
+use common::own_vectors;
+use common::reencode;
+use common::vectors;
 use rgroups_wire::tcp::StreamDecoder;
 
 /// Object buffers whose last part has no length: byte arrays, objects of any class and Java's own

@@ -2,16 +2,43 @@
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its part")]
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
-use bytes::{Bytes, BytesMut};
-use rgroups_wire::address_codec::{
-    decode_addr, decode_nullable_addrs, encode_addr, encode_nullable_addrs,
-};
-use rgroups_wire::tcp::{FdSock2Frame, GRACEFUL_CLOSE, Handshake};
-use rgroups_wire::{
-    CounterPayload, Decode, DecodeErrorKind, Decoded, DeltaView, Digest, Encode, Exception, Frame,
-    Header, JoinRsp, MergeId, Message, MethodCall, PingData, ProtId, Reader, RefDigest, SeqnoList,
-    StablePayload, Value, Version, View, ViewDigest, ViewId, WriteExt, Writer, mping,
-};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::CounterPayload;
+use rgroups_wire::Decode;
+use rgroups_wire::DecodeErrorKind;
+use rgroups_wire::Decoded;
+use rgroups_wire::DeltaView;
+use rgroups_wire::Digest;
+use rgroups_wire::Encode;
+use rgroups_wire::Exception;
+use rgroups_wire::Frame;
+use rgroups_wire::Header;
+use rgroups_wire::JoinRsp;
+use rgroups_wire::MergeId;
+use rgroups_wire::Message;
+use rgroups_wire::MethodCall;
+use rgroups_wire::PingData;
+use rgroups_wire::ProtId;
+use rgroups_wire::Reader;
+use rgroups_wire::RefDigest;
+use rgroups_wire::SeqnoList;
+use rgroups_wire::StablePayload;
+use rgroups_wire::Value;
+use rgroups_wire::Version;
+use rgroups_wire::View;
+use rgroups_wire::ViewDigest;
+use rgroups_wire::ViewId;
+use rgroups_wire::WriteExt;
+use rgroups_wire::Writer;
+use rgroups_wire::address_codec::decode_addr;
+use rgroups_wire::address_codec::decode_nullable_addrs;
+use rgroups_wire::address_codec::encode_addr;
+use rgroups_wire::address_codec::encode_nullable_addrs;
+use rgroups_wire::mping;
+use rgroups_wire::tcp::FdSock2Frame;
+use rgroups_wire::tcp::GRACEFUL_CLOSE;
+use rgroups_wire::tcp::Handshake;
 use serde_json::Value as Json;
 use std::fmt::Debug;
 

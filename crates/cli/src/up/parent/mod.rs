@@ -2,21 +2,36 @@
 
 mod pausing;
 
-use super::control::{Reply, Request, socket_path};
-use super::host::{Host, Shape};
-use super::{Order, Report, SeenView};
-use crate::args::{StackArgs, Transport, UpArgs};
+use super::Order;
+use super::Report;
+use super::SeenView;
+use super::control::Reply;
+use super::control::Request;
+use super::control::socket_path;
+use super::host::Host;
+use super::host::Shape;
+use crate::args::StackArgs;
+use crate::args::Transport;
+use crate::args::UpArgs;
 use crate::failure::Failure;
+use crate::join;
+use crate::output;
 use crate::signals::Signals;
-use crate::{join, output};
 use rgroups::Config;
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{mpsc, oneshot};
+use std::time::Duration;
+use std::time::Instant;
+use tokio::io::AsyncBufReadExt;
+use tokio::io::AsyncReadExt;
+use tokio::io::AsyncWriteExt;
+use tokio::io::BufReader;
+use tokio::net::UnixListener;
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 /// How often traffic is shown.

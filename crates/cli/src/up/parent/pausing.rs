@@ -1,8 +1,13 @@
 //! Members that stand still for a time.
 
-use super::{Parent, Reply, State, done, refuse};
+use super::Parent;
+use super::Reply;
+use super::State;
+use super::done;
+use super::refuse;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 impl State {
     fn paused_until(self) -> Option<Instant> {

@@ -1,13 +1,21 @@
 //! S0-8 and S0-14: credits of any size, and groups without flow control.
 
 use super::*;
+use rgroups::Channel;
+use rgroups::Config;
+use rgroups::Event;
+use rgroups::block_on;
 use rgroups::core::SyncLevel;
-use rgroups::core::stack::app::{AckOptions, SyncEnd};
-use rgroups::{Channel, Config, Event, block_on};
+use rgroups::core::stack::app::AckOptions;
+use rgroups::core::stack::app::SyncEnd;
 use rgroups_sim::cluster::Appetite;
-use std::sync::{Arc, Mutex};
-use tracing::field::{Field, Visit};
-use tracing::{Metadata, Subscriber, span};
+use std::sync::Arc;
+use std::sync::Mutex;
+use tracing::Metadata;
+use tracing::Subscriber;
+use tracing::field::Field;
+use tracing::field::Visit;
+use tracing::span;
 
 crate::tests![
     three_thousand_million_bytes_of_credit_work => "S0-8";

@@ -2,7 +2,9 @@
 //! that runs with it does.
 
 use super::*;
-use rgroups::{Config, ConfigLoader, Severity};
+use rgroups::Config;
+use rgroups::ConfigLoader;
+use rgroups::Severity;
 
 crate::tests![
     the_sample_line_of_the_seed_is_accepted_and_works => "S0-7";

@@ -2,7 +2,9 @@
 
 use super::*;
 use rgroups_sim::cluster::Appetite;
-use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::filter::Action;
+use rgroups_sim::filter::Pattern;
+use rgroups_sim::filter::Rule;
 
 crate::tests![
     the_first_request_leaves_when_the_blocking_time_is_over => "S0-11";

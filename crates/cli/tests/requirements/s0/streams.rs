@@ -1,14 +1,21 @@
 //! S0-17, S0-20, S0-26: what is asked of connections, and of the sender as a receiver.
 
 use super::*;
+use rgroups::core::Command;
+use rgroups::core::Cx;
+use rgroups::core::GroupChange;
+use rgroups::core::Interests;
+use rgroups::core::Protocol;
+use rgroups::core::Rng;
+use rgroups::core::Spec;
 use rgroups::core::plan::ProtocolConfig;
 use rgroups::core::protocols::discovery::TcpPingConfig;
 use rgroups::core::protocols::transport::TcpConfig;
-use rgroups::core::{Command, Cx, GroupChange, Interests, Protocol, Rng, Spec};
 use rgroups_sim::cluster::Appetite;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::Mutex;
 
 crate::tests![
     connections_are_made_when_there_is_something_to_send_and_once_for_each_pair => "S0-17";

@@ -9,14 +9,26 @@ mod state;
 mod types;
 mod views;
 
+use rgroups::core::Duration;
+use rgroups::core::Query;
+use rgroups::core::Uuid;
 use rgroups::core::plan::StackPlan;
-use rgroups::core::stack::event::Answer;
-use rgroups::core::wire::header::{GmsHeader, GmsKind, Header, StableKind};
-use rgroups::core::wire::{Decode, Message, ProtId, SeqnoPair, ViewDigest};
-use rgroups::core::{Duration, Query, Uuid};
+use rgroups::core::wire::Decode;
+use rgroups::core::wire::Message;
+use rgroups::core::wire::ProtId;
+use rgroups::core::wire::SeqnoPair;
+use rgroups::core::wire::ViewDigest;
+use rgroups::core::wire::header::GmsHeader;
+use rgroups::core::wire::header::GmsKind;
+use rgroups::core::wire::header::Header;
+use rgroups::core::wire::header::StableKind;
+use rgroups_sim::Cluster;
+use rgroups_sim::Outgoing;
+use rgroups_sim::Settings;
 use rgroups_sim::census::Kept;
-use rgroups_sim::filter::{Action, Pattern, Rule};
-use rgroups_sim::{Cluster, Outgoing, Settings};
+use rgroups_sim::filter::Action;
+use rgroups_sim::filter::Pattern;
+use rgroups_sim::filter::Rule;
 
 /// All of them.
 pub(crate) fn tests() -> Vec<crate::Test> {
@@ -76,8 +88,8 @@ pub(crate) fn gauge(c: &Cluster, of: &str, name: &str) -> u64 {
 /// What `at` has of the multicasts of `of`.
 fn marks(c: &Cluster, at: &str, of: &str) -> SeqnoPair {
     let of = id(c, of);
-    match c.node(at).expect("it runs").stack().ask(&Query::DigestOf(of)) {
-        Some(Answer::Digest(d)) => d.get(of).expect("a member"),
+    match c.node(at).expect("it runs").stack().ask(|reply| Query::DigestOf(of, reply)) {
+        Some(d) => d.get(of).expect("a member"),
         _ => panic!("no digest"),
     }
 }

@@ -1,12 +1,19 @@
 //! STABLE: who reports what in which view, what is kept of it, and what follows.
 
-use super::lone::{Lone, tagged, view_of};
+use super::lone::Lone;
+use super::lone::tagged;
+use super::lone::view_of;
 use super::*;
 use rgroups::core::View;
 use rgroups::core::protocols::stable::StableConfig;
 use rgroups::core::types::attributes::ByteSize;
-use rgroups::core::wire::header::{NakAckHeader, StableHeader};
-use rgroups::core::wire::{Body, Changes, Encode, Flags, StablePayload};
+use rgroups::core::wire::Body;
+use rgroups::core::wire::Changes;
+use rgroups::core::wire::Encode;
+use rgroups::core::wire::Flags;
+use rgroups::core::wire::StablePayload;
+use rgroups::core::wire::header::NakAckHeader;
+use rgroups::core::wire::header::StableHeader;
 
 crate::tests![
     a_report_of_the_last_view_is_counted_and_ignored => "S2-1", "S2-19";

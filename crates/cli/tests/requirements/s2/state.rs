@@ -1,7 +1,8 @@
 //! The digest of a state names its members: it stays true while members come and go.
 
 use super::*;
-use rgroups::core::wire::header::{StateTransferHeader, StateTransferKind};
+use rgroups::core::wire::header::StateTransferHeader;
+use rgroups::core::wire::header::StateTransferKind;
 use rgroups_sim::history::MessageId;
 
 crate::tests![
@@ -73,8 +74,8 @@ fn the_digest_of_a_state_survives_a_leave() {
     let c = state_while(|c| c.leave("B"), &["A", "C"]);
     agree(&c, &["A", "C"]);
     let left = c.history().lives.iter().find(|l| l.name == "B").expect("it was there").id;
-    match c.node("C").expect("it runs").stack().ask(&Query::DigestOf(left)) {
-        Some(Answer::Digest(d)) => assert_eq!(d.get(left), None, "nothing of B is left"),
+    match c.node("C").expect("it runs").stack().ask(|reply| Query::DigestOf(left, reply)) {
+        Some(d) => assert_eq!(d.get(left), None, "nothing of B is left"),
         _ => panic!("no digest"),
     }
 }

@@ -1,11 +1,12 @@
 //! Digests and views: joiners get a digest, the others get none.
 
 use super::*;
+use rgroups::core::wire::DigestKind;
+use rgroups::core::wire::JoinRsp;
 use rgroups::core::wire::header::NakAckHeader;
-use rgroups::core::wire::{
-    DigestKind, JoinRsp, {self},
-};
-use rgroups_sim::history::{EventKind, MessageId};
+use rgroups::core::wire::{self};
+use rgroups_sim::history::EventKind;
+use rgroups_sim::history::MessageId;
 use rgroups_sim::payload;
 use std::collections::BTreeMap;
 

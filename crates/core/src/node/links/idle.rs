@@ -1,8 +1,10 @@
 //! Connections that nobody uses (JGroups `conn_expire_time`).
 
-use super::super::link::{Down, LinkEvent};
+use super::super::link::Down;
+use super::super::link::LinkEvent;
 use super::super::out::Out;
-use super::{Links, Sink};
+use super::Links;
+use super::Sink;
 use crate::Time;
 use crate::stack::net::ConnId;
 use core::net::SocketAddr;

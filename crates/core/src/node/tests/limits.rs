@@ -1,17 +1,30 @@
 //! The edge alone, without a network: its limits, where at the limit passes and one beyond does
 //! not, and the form of what it sends.
 
-use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
+use crate::Time;
+use crate::Trace;
+use crate::node::Cast;
+use crate::node::Closing;
+use crate::node::Port;
+use crate::node::RawEvent;
+use crate::node::RawOp;
+use crate::node::datagrams::Datagrams;
+use crate::node::datagrams::MAX_DATAGRAM;
 use crate::node::frames::Packet;
-use crate::node::link::{LinkConfig, LinkEvent};
+use crate::node::link::LinkConfig;
+use crate::node::link::LinkEvent;
 use crate::node::links::Links;
 use crate::node::mesh::Mesh;
 use crate::node::out::Out;
-use crate::node::{Cast, Closing, Port, RawEvent, RawOp};
-use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
+use crate::stack::net::ConnId;
+use crate::stack::net::NetEvent;
+use crate::stack::net::OutFrame;
+use crate::stack::net::Route;
 use crate::testing::solo::id;
-use crate::wire::{Body, Frame, FrameBody, Message};
-use crate::{Time, Trace};
+use crate::wire::Body;
+use crate::wire::Frame;
+use crate::wire::FrameBody;
+use crate::wire::Message;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;

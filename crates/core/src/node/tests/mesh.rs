@@ -1,8 +1,11 @@
 //! The rules of TCP connections, over a network with delays.
 
-use crate::node::pipe::{Net, transport};
-use crate::node::{Port, RawEvent};
-use crate::{DropReason, Trace};
+use crate::DropReason;
+use crate::Trace;
+use crate::node::Port;
+use crate::node::RawEvent;
+use crate::node::pipe::Net;
+use crate::node::pipe::transport;
 use alloc::vec::Vec;
 use core::time::Duration;
 

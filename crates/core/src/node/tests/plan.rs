@@ -1,12 +1,13 @@
 //! Members made from the in-process preset, on a hub that carries every packet at once.
 
+use crate::OpId;
+use crate::OpResult;
+use crate::Time;
 use crate::node::*;
 use crate::plan::StackPlan;
 use crate::stack::app::SendRequest;
-use crate::wire::{
-    Body, {self},
-};
-use crate::{OpId, OpResult, Time};
+use crate::wire::Body;
+use crate::wire::{self};
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use bytes::Bytes;

@@ -1,15 +1,31 @@
 //! Rows say what single messages say: the same cluster, once told of its sends as rows and once one by
 //! one, sends the group the same packets and delivers the same, also when packets are lost.
 
-use crate::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
+use crate::AppEvent;
+use crate::Command;
+use crate::Delivery;
+use crate::MessageRun;
+use crate::Pool;
+use crate::Query;
+use crate::Rng;
+use crate::Time;
+use crate::Uuid;
+use crate::node::Bound;
+use crate::node::Cast;
+use crate::node::Node;
+use crate::node::NodeEnv;
+use crate::node::RawEvent;
+use crate::node::RawOp;
 use crate::plan::StackPlan;
 use crate::protocols::sequencer::SequencerConfig;
 use crate::stack::app;
 use crate::testing::solo::id;
 use crate::types::capabilities;
-use crate::types::message_run::{send_of, take_plain};
-use crate::wire::{Body, Flags, Message};
-use crate::{Answer, AppEvent, Command, Delivery, MessageRun, Pool, Query, Rng, Time, Uuid};
+use crate::types::message_run::send_of;
+use crate::types::message_run::take_plain;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Message;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -230,8 +246,8 @@ fn a_row_is_charged_and_counted_as_its_messages() {
         let payloads = (1..=200).map(|n| Bytes::from([9].repeat(n)));
         c.send(1, payloads.map(send_of).collect());
         c.pass(Duration::from_millis(5));
-        let of = |n: &Node| match n.stack().ask(&Query::Credits(Pool::Multicast)) {
-            Some(Answer::Credits(accounts)) => accounts,
+        let of = |n: &Node| match n.stack().ask(|reply| Query::Credits(Pool::Multicast, reply)) {
+            Some(accounts) => accounts,
             other => panic!("the stack has flow control, and says {other:?}"),
         };
         (c.rows, c.nodes.iter().map(of).collect::<Vec<_>>())
@@ -311,8 +327,8 @@ fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
     let mut c = Cluster::formed(Told::InRuns, 0);
     c.nodes[0].submit(c.now, Command::Overrun(900_000));
     let confined_by = c.nodes[0].stack().local();
-    let credit = |c: &Cluster| match c.nodes[1].stack().ask(&Query::Credits(Pool::Multicast)) {
-        Some(Answer::Credits(all)) => {
+    let credit = |c: &Cluster| match c.nodes[1].stack().ask(|reply| Query::Credits(Pool::Multicast, reply)) {
+        Some(all) => {
             all.iter().find(|a| a.peer == confined_by).expect("a member").balance
         }
         other => panic!("the stack has flow control, and says {other:?}"),

@@ -1,12 +1,23 @@
 //! Between a close and the leave (decision 048). Nobody delivers messages of who has left, so what was
 //! accepted goes out first, and its receivers confirm it.
 
-use super::queues::{LineKey, Waiting};
-use super::{Admission, State};
-use crate::stack::event::Outstanding;
-use crate::{
-    Answer, AppEvent, Cx, Dir, Event, Flow, Query, SendRefusal, Time, TimerKey, Withdrawal,
-};
+use crate::AckEvent;
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use super::Admission;
+use super::State;
+use super::queues::LineKey;
+use super::queues::Waiting;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Dir;
+use crate::Flow;
+use crate::Query;
+use crate::SendRefusal;
+use crate::Time;
+use crate::TimerKey;
+use crate::Withdrawal;
+use crate::stack::query::Outstanding;
 use core::time::Duration;
 
 /// Time to look again.
@@ -45,10 +56,10 @@ impl Admission {
         }
         let (began, rest) = (cx.now, Outstanding::default());
         self.state = State::Lingering(Lingering { began, rest, moved: began, asked: false });
-        cx.raise(Dir::Down, Event::Closing);
+        cx.raise(Dir::Down, MembershipEvent::Closing);
         // Whatever waits below after this was accepted.
         for &op in self.calls.keys() {
-            cx.raise(Dir::Down, Event::Withdraw { op, cause: Withdrawal::Closed });
+            cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
         }
         cx.arm(LINGER, began);
         Flow::Stop
@@ -61,7 +72,7 @@ impl Admission {
         let unsent = if wait.asked { None } else { self.unsent(cx) };
         let all_left = unsent.is_none();
         let rest = match wait.asked {
-            true => rest_below(&Query::Unconfirmed, cx),
+            true => cx.ask_below(|reply| Query::Unconfirmed(reply)),
             false => Some(unsent.unwrap_or_default()),
         };
         let Some(rest) = rest else { return self.leave(cx) };
@@ -75,7 +86,7 @@ impl Admission {
         }
         if all_left {
             wait.asked = true;
-            self.addressed.iter().for_each(|to| cx.raise(Dir::Down, Event::Confirm(*to)));
+            self.addressed.iter().for_each(|to| cx.raise(Dir::Down, AckEvent::Confirm(*to)));
         }
         cx.arm(LINGER, cx.now + still.clamp(FIRST_LOOK, RAREST_LOOK));
         self.state = State::Lingering(wait);
@@ -83,7 +94,7 @@ impl Admission {
 
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {
         self.shut(cx);
-        cx.raise(Dir::Down, Event::Disconnect);
+        cx.raise(Dir::Down, MembershipEvent::Disconnect);
     }
 
     /// Nothing is waited for any longer.
@@ -95,16 +106,9 @@ impl Admission {
     }
 
     pub(super) fn unsent(&self, cx: &Cx<'_>) -> Option<Outstanding> {
-        let below = rest_below(&Query::Unsent, cx);
+        let below = cx.ask_below(|reply| Query::Unsent(reply));
         let Some(first) = self.waiting.values().flatten().next() else { return below };
         let by = self.room_for(&first.msg, cx).limited_by;
         Some(Outstanding { count: self.count + below.map_or(0, |r| r.count), by })
-    }
-}
-
-fn rest_below(query: &Query, cx: &Cx<'_>) -> Option<Outstanding> {
-    match cx.ask_below(query) {
-        Some(Answer::Outstanding(rest)) => Some(rest),
-        _ => None,
     }
 }

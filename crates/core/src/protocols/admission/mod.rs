@@ -14,33 +14,78 @@ mod services;
 pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
+use crate::AckEvent;
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::StateEvent;
+use crate::Replied;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Command;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Flow;
+use crate::Group;
+use crate::GroupChange;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::OpId;
+use crate::Pool;
+use crate::PrimaryStatus;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::ViewId;
+use crate::Withdrawal;
 use crate::protocols::primary::Minority;
 use crate::protocols::reliable::LEAST_COST;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
-use crate::services::rpc::client::{Calls, REQUEST};
+use crate::services::rpc::client::Calls;
+use crate::services::rpc::client::REQUEST;
 use crate::services::rpc::server::Serving;
-use crate::stack::app::{
-    StateEnd, StateFailure, SyncRequest, {self},
-};
-use crate::stack::event::SendCapacity;
-use crate::stack::queued::{Filter, Path, Paths};
-use crate::stack::size::{LARGEST, too_large};
-use crate::wire::{Address, Flags, Hints, ProtId};
-use crate::{
-    Answer, AppEvent, Batch, Command, Cx, Dir, Event, Flow, Group, GroupChange, Interests, Message,
-    MessageRun, OpId, Pool, PrimaryStatus, Protocol, Query, RunFlow, SendRefusal, SendToken, Spec,
-    Time, TimerKey, Uuid, ViewId, Withdrawal,
-};
+use crate::stack::app::StateEnd;
+use crate::stack::app::StateFailure;
+use crate::stack::app::SyncRequest;
+use crate::stack::app::{self};
+use crate::stack::query::SendCapacity;
+use crate::stack::queued::Filter;
+use crate::stack::queued::Path;
+use crate::stack::queued::Paths;
+use crate::stack::size::LARGEST;
+use crate::stack::size::too_large;
+use crate::wire::Address;
+use crate::wire::Flags;
+use crate::wire::Hints;
+use crate::wire::ProtId;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use allowance::Allowance;
 use core::time::Duration;
-use lingering::{LINGER, Lingering};
-use queues::{
-    LineKey, Lines, To, Waiting, covers_earlier, held_up_by, is_queued, key_of, new_first, room,
-    subset, would_overtake,
-};
+use lingering::LINGER;
+use lingering::Lingering;
+use queues::LineKey;
+use queues::Lines;
+use queues::To;
+use queues::Waiting;
+use queues::covers_earlier;
+use queues::held_up_by;
+use queues::is_queued;
+use queues::key_of;
+use queues::new_first;
+use queues::room;
+use queues::subset;
+use queues::would_overtake;
 
 crate::attributes! {
     /// The top layer.
@@ -139,8 +184,8 @@ impl Admission {
         if flagged
             && send.sync.is_none()
             && send.op.is_some()
-            && let Some(Answer::SyncDefaults { level, timeout }) =
-                cx.ask_below(&Query::SyncDefaults)
+            && let Some((level, timeout)) =
+                cx.ask_below(|reply| Query::SyncDefaults(reply))
         {
             // The timeout counts from the call, and so includes the wait for credit.
             send.sync = Some(app::AckOptions { level, timeout: Some(timeout), to: None });
@@ -273,7 +318,7 @@ impl Admission {
         if send.op.is_some() && outside(cx) == Some(PrimaryStatus::No) {
             return Some(SendRefusal::NotPrimary);
         }
-        let no_rsvp = send.sync.is_some() && cx.ask_below(&Query::Syncs).is_none();
+        let no_rsvp = send.sync.is_some() && cx.ask_below(|reply| Query::Syncs(reply)).is_none();
         no_rsvp.then_some(SendRefusal::NoRsvp)
     }
 
@@ -281,11 +326,11 @@ impl Admission {
     /// credit (DECISIONS 16).
     fn fetch_state(&mut self, call: app::FetchState, cx: &mut Cx<'_>) {
         self.calls.insert(call.op, None);
-        let end = match (&self.state, cx.ask_below(&Query::StateLimit)) {
+        let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
             (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
             (State::Joining | State::Open, Some(_)) => {
-                return cx.raise(Dir::Down, Event::FetchState(call));
+                return cx.raise(Dir::Down, StateEvent::FetchState(call));
             }
         };
         cx.answer_fetch(call.op, Err(StateFailure { end, tried: Vec::new() }));
@@ -294,12 +339,12 @@ impl Admission {
     /// RSVP answers the call, and keeps its time: what it waits for was sent already.
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
         self.calls.insert(op, None);
-        let why = match cx.ask_below(&Query::Syncs) {
+        let why = match cx.ask_below(|reply| Query::Syncs(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
             Some(_) => {
                 let until = timeout.map(|t| cx.now + t);
-                return cx.raise(Dir::Down, Event::Flush { op, until });
+                return cx.raise(Dir::Down, AckEvent::Flush { op, until });
             }
         };
         let token = cx.app_token(op);
@@ -317,7 +362,7 @@ impl Admission {
             (room.line_open, room.limited_by) = (false, [member].into());
         } else if would_overtake(&self.waiting, msg, cx) {
             room.line_open = false;
-            if let Some(Answer::Outstanding(unsent)) = cx.ask_below(&Query::Unsent) {
+            if let Some(unsent) = cx.ask_below(|reply| Query::Unsent(reply)) {
                 room.limited_by = unsent.by;
             }
         }
@@ -331,14 +376,14 @@ impl Admission {
         let (mut bytes, mut messages) = (0u64, 0u64);
         let mut paths: Vec<Path> = Vec::new();
         let outside = outside(cx).is_some();
-        let mut ids = match cx.ask_below(&Query::Syncs) {
-            Some(Answer::Syncs(open)) => (MAX_OUTSTANDING as u64).saturating_sub(open),
+        let mut ids = match cx.ask_below(|reply| Query::Syncs(reply)) {
+            Some(open) => (MAX_OUTSTANDING as u64).saturating_sub(open),
             _ => u64::MAX,
         };
         for key in self.waiting.keys().copied().collect::<Vec<_>>() {
             let Some(mut queue) = self.waiting.remove(&key) else { continue };
             let mut room = self.room(key, queue.front().map_or(0, |w| w.bytes), cx);
-            if let (To::All, Some(Answer::Bytes(left))) = (key.0, cx.ask_below(&Query::OwnRoom)) {
+            if let (To::All, Some(left)) = (key.0, cx.ask_below(|reply| Query::OwnRoom(reply))) {
                 room.free_bytes = room.free_bytes.min(left);
             }
             let mut open = room.line_open;
@@ -392,7 +437,7 @@ impl Admission {
             queue.iter().position(|w| w.op() == Some(op)).map(|at| (*key, at))
         });
         let Some((key, at)) = found else {
-            return cx.raise(Dir::Down, Event::Withdraw { op, cause });
+            return cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause });
         };
         let Some(queue) = self.waiting.get_mut(&key) else { return };
         let taken = queue.remove(at);
@@ -538,8 +583,8 @@ impl Protocol for Admission {
         }
         self.addressed.insert(None);
         let room = self.room(key, row.longest() as u64, cx);
-        let own = match cx.ask_below(&Query::OwnRoom) {
-            Some(Answer::Bytes(left)) => left,
+        let own = match cx.ask_below(|reply| Query::OwnRoom(reply)) {
+            Some(left) => left,
             _ => u64::MAX,
         };
         let cost = row.cost(LEAST_COST);
@@ -558,7 +603,7 @@ impl Protocol for Admission {
         match cmd {
             Command::Send(send) => self.send(send, cx),
             Command::Cancel(op) if !self.calls.contains_key(&op) => {
-                cx.raise(Dir::Down, Event::OutcomeDiscarded(op));
+                cx.raise(Dir::Down, AckEvent::OutcomeDiscarded(op));
             }
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(call) => self.fetch_state(call, cx),
@@ -571,9 +616,9 @@ impl Protocol for Admission {
                 if let Some(op) = answer.op {
                     self.calls.insert(op, None);
                 }
-                cx.raise(Dir::Down, Event::AnswerState(answer));
+                cx.raise(Dir::Down, StateEvent::AnswerState(answer));
             }
-            Command::TakeState(take) => cx.raise(Dir::Down, Event::TakeState(take)),
+            Command::TakeState(take) => cx.raise(Dir::Down, StateEvent::TakeState(take)),
             Command::Backlog(backlog) => self.backlog = backlog,
             // The stack turns these into events and receipts itself.
             Command::Connect { .. }
@@ -589,12 +634,12 @@ impl Protocol for Admission {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::Connect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => {
                 self.state = State::Joining;
                 self.window_full = false;
             }
-            (Dir::Down, Event::Disconnect) => return self.close(cx),
-            (Dir::Up, Event::View(view)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => return self.close(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 if self.state == State::Joining {
                     self.state = State::Open;
                     self.patience = [Pool::Multicast, Pool::Unicast].map(|p| patience(p, cx));
@@ -605,12 +650,12 @@ impl Protocol for Admission {
                 self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
                 self.retry(cx);
             }
-            (Dir::Up, Event::OwnWindow { full }) => {
+            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => {
                 self.window_full = *full;
                 self.retry(cx);
             }
-            (Dir::Up, Event::Primary(_)) => self.primacy_changed(cx),
-            (Dir::Up, Event::Writable) if !self.waiting.is_empty() => self.retry(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => self.primacy_changed(cx),
+            (Dir::Up, Event::Flow(FlowEvent::Writable)) if !self.waiting.is_empty() => self.retry(cx),
             _ => {}
         }
         Flow::Pass
@@ -649,21 +694,21 @@ impl Protocol for Admission {
         if pending != self.told_pending {
             self.told_pending = pending;
             cx.change(GroupChange::CallsPending(pending));
-            cx.raise(Dir::Down, Event::CallsPending(pending));
+            cx.raise(Dir::Down, FlowEvent::CallsPending(pending));
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::WaitsAbove(dest) => {
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::WaitsAbove(dest, reply) => {
                 let to = dest.map_or(To::All, To::One);
                 let waits = [false, true].iter().any(|oob| self.waiting.contains_key(&(to, *oob)));
                 (waits || self.state.is_closed() || self.window_full && to == To::All)
-                    .then_some(Answer::Held(true))
+                    .then(|| reply.send(()))?
             }
-            Query::Queued(filter) => is_queued(&self.waiting, filter).then_some(Answer::Held(true)),
-            Query::Submissions => {
-                Some(Answer::Submissions { next_serial: self.serial, backlog: self.backlog })
+            Query::Queued(filter, reply) => is_queued(&self.waiting, filter).then(|| reply.send(()))?,
+            Query::Submissions(reply) => {
+                reply.send((self.serial, self.backlog))
             }
             _ => None,
         }
@@ -686,16 +731,16 @@ fn outside(cx: &Cx<'_>) -> Option<PrimaryStatus> {
 
 /// For whom the agreement on the view waits.
 fn awaited(cx: &Cx<'_>) -> Vec<Uuid> {
-    match cx.ask_below(&Query::PrimaryAwaits) {
-        Some(Answer::Members(members)) => members,
+    match cx.ask_below(|reply| Query::PrimaryAwaits(reply)) {
+        Some(members) => members,
         _ => Vec::new(),
     }
 }
 
 /// How long a call may wait for credit of this pool, if it is to fail at all.
 fn patience(pool: Pool, cx: &Cx<'_>) -> Option<Duration> {
-    match cx.ask_below(&Query::SendTimeout(pool)) {
-        Some(Answer::Patience(time)) => Some(time),
+    match cx.ask_below(|reply| Query::SendTimeout(pool, reply)) {
+        Some(time) => Some(time),
         _ => None,
     }
 }

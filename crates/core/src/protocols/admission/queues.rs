@@ -2,13 +2,24 @@
 //! but for what goes to a subset: that travels as unicasts, so it keeps its place among the unicasts to
 //! each member that it names.
 
+use crate::Cx;
+use crate::Message;
+use crate::OpId;
+use crate::Query;
+use crate::SendToken;
+use crate::SyncLevel;
+use crate::Time;
+use crate::Uuid;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::protocols::stable::who_holds_back;
-use crate::stack::event::SendCapacity;
-use crate::stack::queued::{Filter, Path, Paths};
-use crate::wire::{Address, Flags};
-use crate::{Answer, Cx, Message, OpId, Query, SendToken, SyncLevel, Time, Uuid};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::stack::query::SendCapacity;
+use crate::stack::queued::Filter;
+use crate::stack::queued::Path;
+use crate::stack::queued::Paths;
+use crate::wire::Address;
+use crate::wire::Flags;
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// What waits, by line.
@@ -122,23 +133,23 @@ pub(super) fn new_first(queue: &mut VecDeque<Waiting>, now: Time) {
 /// What flow control says about the line of `key`. Of a large message only the first fragment must
 /// fit for it to leave. With the own window full (`window_full`) no multicast enters.
 pub(super) fn room((to, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_>) -> SendCapacity {
-    let first = match cx.ask_below(&Query::FragmentSize) {
-        Some(Answer::Bytes(size)) => bytes.min(size),
+    let first = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
+        Some(size) => bytes.min(size),
         _ => bytes,
     };
-    let ask = |dest| cx.ask_below(&Query::SendCapacity { dest, oob, bytes: first as usize });
+    let ask = |dest| cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply });
     let answer = match to {
         To::All => ask(None),
         To::One(member) => ask(Some(member)),
         // Its copies wait below, each for its own credit, so that a slow member holds up no other.
         // It only waits here while RSVP takes nothing more.
-        To::Subset => match cx.ask_below(&Query::Syncs) {
-            Some(Answer::Syncs(open)) if open >= MAX_OUTSTANDING as u64 => ask(None),
+        To::Subset => match cx.ask_below(|reply| Query::Syncs(reply)) {
+            Some(open) if open >= MAX_OUTSTANDING as u64 => ask(None),
             _ => None,
         },
     };
     let mut room = match answer {
-        Some(Answer::SendCapacity(room)) => room,
+        Some(room) => room,
         _ => SendCapacity {
             line_open: true,
             immediate: true,

@@ -1,13 +1,27 @@
 //! Calls of methods, as far as they concern the order of messages and the state of the channel.
 
-use super::{Admission, State, outside};
-use crate::services::rpc::{Call, CallAnswer, MAX_CALLS, Wait};
+use crate::FlowEvent;
+use super::Admission;
+use super::State;
+use super::outside;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::OpId;
+use crate::PrimaryStatus;
+use crate::SendRefusal;
+use crate::TimerKey;
+use crate::Withdrawal;
+use crate::services::rpc::Call;
+use crate::services::rpc::CallAnswer;
+use crate::services::rpc::MAX_CALLS;
+use crate::services::rpc::Wait;
 use crate::stack::size::too_large;
+use crate::wire::Address;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::CorrelatorKind;
-use crate::wire::{Address, Header, ProtId};
-use crate::{
-    Batch, Consumed, Cx, Dir, Event, OpId, PrimaryStatus, SendRefusal, TimerKey, Withdrawal,
-};
 use alloc::vec::Vec;
 
 impl Admission {
@@ -61,7 +75,7 @@ impl Admission {
             let of_call =
                 |_, w: &super::Waiting| (w.op() == Some(op)).then_some(SendRefusal::Withdrawn);
             self.refuse_waiting(of_call, cx);
-            cx.raise(Dir::Down, Event::Withdraw { op, cause });
+            cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause });
         }
     }
 

@@ -1,15 +1,24 @@
 //! Calls that a layer below carries out for the application: it also keeps their time.
 
-use super::{Admission, State};
-use crate::services::counter::{CounterCall, CounterFailure};
-use crate::services::lock::{LockCall, LockFailure};
-use crate::{Cx, Dir, Event, Facility, OpId, OpResult, Query};
+use super::Admission;
+use super::State;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::OpId;
+use crate::OpResult;
+use crate::Query;
+use crate::services::counter::CounterCall;
+use crate::services::counter::CounterFailure;
+use crate::services::lock::LockCall;
+use crate::services::lock::LockFailure;
 
 impl Admission {
     pub(super) fn counter(&mut self, call: CounterCall, cx: &mut Cx<'_>) {
         let why = match self.state {
             State::Joining | State::Lingering(_) | State::Closed => CounterFailure::Closed,
-            State::Open if cx.ask_below(&Query::Offers(Facility::Counters)).is_none() => {
+            State::Open if cx.ask_below(|reply| Query::Offers(Facility::Counters, reply)).is_none() => {
                 CounterFailure::NotInStack
             }
             State::Open => {
@@ -23,7 +32,7 @@ impl Admission {
     pub(super) fn lock(&mut self, call: LockCall, cx: &mut Cx<'_>) {
         let why = match self.state {
             State::Joining | State::Lingering(_) | State::Closed => LockFailure::Closed,
-            State::Open if cx.ask_below(&Query::Offers(Facility::Locks)).is_none() => {
+            State::Open if cx.ask_below(|reply| Query::Offers(Facility::Locks, reply)).is_none() => {
                 LockFailure::NotInStack
             }
             State::Open => {

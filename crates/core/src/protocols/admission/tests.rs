@@ -1,12 +1,14 @@
 //! What is refused before anything happens, and in which order the rest goes.
 
+use crate::MembershipEvent;
 use super::*;
-use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::testing::cluster::Cluster;
+use crate::testing::cluster::tagged;
 use crate::types::attributes::ByteSize;
-use crate::wire::{
-    Body, {self},
-};
+use crate::wire::Body;
+use crate::wire::{self};
 use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,7 +40,7 @@ fn nothing_is_sent_before_the_first_view_or_after_leaving() {
     let view = crate::View::new(1, tagged(1), [tagged(1)]);
     s.install(alloc::sync::Arc::new(view));
     assert!(!refused(&mut s));
-    s.event_down(Event::Disconnect);
+    s.event_down(Event::Membership(MembershipEvent::Disconnect));
     assert!(refused(&mut s));
 }
 
@@ -126,7 +128,7 @@ fn leaving_refuses_what_waits() {
     let mut c = cluster(1000);
     c.consuming[1] = false;
     let ops: Vec<OpId> = (0..6).map(|fill| c.unicast(0, 1, 1000, fill)).collect();
-    c.members[0].event_down(Event::Disconnect);
+    c.members[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     c.members[0].stack.stop(Time::ZERO);
     c.step();
     assert!(ops[1..].iter().all(|op| c.refusal(0, *op) == Some(&SendRefusal::Closed)));

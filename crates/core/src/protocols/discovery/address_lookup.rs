@@ -1,7 +1,8 @@
 //! Members whose address is wanted: each is asked for at most once per two seconds and a limited
 //! number of times, all that are due in one request.
 
-use crate::{Time, Uuid};
+use crate::Time;
+use crate::Uuid;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;

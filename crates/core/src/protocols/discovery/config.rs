@@ -2,11 +2,15 @@
 
 use crate::attributes;
 use crate::types::bind_addr::BindAddr;
-use crate::wire::{PingData, ProtId};
+use crate::wire::PingData;
+use crate::wire::ProtId;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use core::net::IpAddr;
+use core::net::Ipv4Addr;
+use core::net::Ipv6Addr;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 /// How members are looked for.

@@ -1,13 +1,25 @@
 //! The messages of discovery (WIRE §10): requests, answers, and what a coordinator tells of its
 //! members.
 
-use super::{Asked, Discovery, DiscoveryKind, Role};
-use crate::stack::net::{NetOp, without_scope};
-use crate::wire::header::{Header, PingHeader, PingKind};
-use crate::wire::{
-    Address, Body, Decoded, Flags, PingData, Reader, {self},
-};
-use crate::{Cx, Message, Uuid};
+use super::Asked;
+use super::Discovery;
+use super::DiscoveryKind;
+use super::Role;
+use crate::Cx;
+use crate::Message;
+use crate::Uuid;
+use crate::stack::net::NetOp;
+use crate::stack::net::without_scope;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Decoded;
+use crate::wire::Flags;
+use crate::wire::PingData;
+use crate::wire::Reader;
+use crate::wire::header::Header;
+use crate::wire::header::PingHeader;
+use crate::wire::header::PingKind;
+use crate::wire::{self};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;

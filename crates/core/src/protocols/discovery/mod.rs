@@ -9,17 +9,44 @@ mod address_lookup;
 mod config;
 mod messages;
 
-pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
+pub use config::DiscoveryKind;
+pub use config::LocalPingConfig;
+pub use config::MpingConfig;
+pub use config::PingConfig;
+pub use config::TcpPingConfig;
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
+use crate::Replied;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Found;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::Protocol;
+use crate::Purpose;
+use crate::Query;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
 use crate::stack::net::NetEvent;
-use crate::wire::header::{Header, PingHeader, PingKind};
-use crate::wire::{Address, PingData};
-use crate::{
-    Answer, Batch, Cx, Dir, DropReason, Event, Facility, Flow, Found, Group, Interests, Message,
-    Protocol, Purpose, Query, Spec, Time, TimerKey, Uuid, View,
-};
+use crate::wire::Address;
+use crate::wire::PingData;
+use crate::wire::header::Header;
+use crate::wire::header::PingHeader;
+use crate::wire::header::PingKind;
 use address_lookup::AddressLookup;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use config::Common;
 use core::net::SocketAddr;
@@ -170,7 +197,7 @@ impl Discovery {
         cx.disarm(JOIN_AGAIN);
         if let Some(search) = self.search.take() {
             let members = search.found.into_values().collect();
-            cx.raise(Dir::Up, Event::Found { purpose: Purpose::Join, members });
+            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
         }
     }
 
@@ -214,14 +241,14 @@ impl Discovery {
         if let Some(at) = found.physical {
             self.remember_host(at);
             self.hunt.found(member);
-            cx.raise(Dir::Down, Event::AddressLearned(member));
+            cx.raise(Dir::Down, DiscoveryEvent::AddressLearned(member));
         }
         let now = cx.now;
         self.curious.retain(|_, until| *until > now);
         if how == Heard::Answer {
             for purpose in self.curious.keys() {
                 let members = [found.clone()].into();
-                cx.raise(Dir::Up, Event::Found { purpose: *purpose, members });
+                cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: *purpose, members });
             }
         }
         self.note_found(found, how, cx);
@@ -392,34 +419,34 @@ impl Protocol for Discovery {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::FindMembers { purpose, wanted }) => {
+            (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose, wanted })) => {
                 self.find(*purpose, wanted.clone(), cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::WhoHas(m)) => {
+            (Dir::Up, Event::Discovery(DiscoveryEvent::WhoHas(m))) => {
                 if cx.group().addresses.physical(*m).is_none() {
                     self.hunt.want(*m, cx.now);
                     self.arm_hunt(cx);
                 }
                 Flow::Stop
             }
-            (Dir::Up, Event::ConnectionRefused(at)) => {
+            (Dir::Up, Event::Discovery(DiscoveryEvent::ConnectionRefused(at))) => {
                 self.nobody_at(*at, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::View(v)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.install_view(v, cx);
                 Flow::Pass
             }
-            (Dir::Down, Event::Connect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => {
                 self.role = Role::Client;
                 Flow::Pass
             }
-            (Dir::Down, Event::BecomeServer) => {
+            (Dir::Down, Event::Membership(MembershipEvent::BecomeServer)) => {
                 self.role = Role::Server;
                 Flow::Pass
             }
-            (Dir::Down, Event::Disconnect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.role = Role::Leaving;
                 Flow::Pass
             }
@@ -467,9 +494,9 @@ impl Protocol for Discovery {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::DiscoveryPlace => Some(Answer::Words(self.kind.place())),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::DiscoveryPlace(reply) => reply.send(self.kind.place()),
             _ => None,
         }
     }

@@ -6,14 +6,35 @@
 //! that would be coordinator without the suspects reports them. Never sends to one member alone, never
 //! excludes anybody itself.
 
+use crate::FailureEvent;
+use crate::MembershipEvent;
 use super::report_suspects;
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::Batch;
+use crate::Cx;
+use crate::{Query, Replied};
+use crate::Dir;
+use crate::Event;
+use crate::Evidence;
+use crate::Flow;
+use crate::Message;
+use crate::MessageRun;
+use crate::RunFlow;
+use crate::Suspicion;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::attributes;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::Message as WireMessage;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Header, Message as WireMessage, ProtId};
-use crate::{
-    Batch, Cx, Dir, Event, Evidence, Flow, Message, MessageRun, RunFlow, Suspicion, Time, TimerKey,
-    Trace, Uuid, attributes,
-};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -63,7 +84,7 @@ impl FdAll3 {
         let Some(heard) = self.heard.get_mut(&m) else { return };
         *heard = cx.awake();
         if !self.suspects.is_empty() && self.suspects.remove(&m).is_some() {
-            cx.raise(Dir::Up, Event::Unsuspect([m].into()));
+            cx.raise(Dir::Up, FailureEvent::Unsuspect([m].into()));
         }
     }
 
@@ -175,8 +196,8 @@ impl Protocol for FdAll3 {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::View(_)) => self.adopt_view(cx),
-            (Dir::Down, Event::Unsuspect(list)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(_))) => self.adopt_view(cx),
+            (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
                     if let Some(heard) = self.heard.get_mut(m) {
@@ -193,10 +214,10 @@ impl Protocol for FdAll3 {
         self.tick(cx);
     }
 
-    fn answer(&self, q: &crate::Query, _group: &crate::Group) -> Option<crate::Answer> {
-        match q {
-            crate::Query::Suspects => {
-                Some(crate::Answer::Suspicions(self.suspects.values().copied().collect()))
+    fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
+        match query {
+            Query::Suspects(reply) => {
+                reply.send(self.suspects.values().copied().collect())
             }
             _ => None,
         }
@@ -212,7 +233,9 @@ impl Protocol for FdAll3 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{Solo, id, view};
+    use crate::testing::solo::Solo;
+    use crate::testing::solo::id;
+    use crate::testing::solo::view;
     use alloc::boxed::Box;
     use core::time::Duration;
 
@@ -238,7 +261,7 @@ mod tests {
         let mut all: Vec<Uuid> = seen
             .iter()
             .filter_map(|(_, e)| match e {
-                Event::Suspect(l) => Some(l.iter().map(|s| s.member)),
+                Event::Failure(FailureEvent::Suspect(l)) => Some(l.iter().map(|s| s.member)),
                 _ => None,
             })
             .flatten()
@@ -275,7 +298,7 @@ mod tests {
         let mut s = member(2);
         s.run(Duration::from_millis(5100));
         let seen = s.above.lock().unwrap();
-        let both = seen.iter().any(|(_, e)| matches!(e, Event::Suspect(l) if l.iter().map(|s| s.member).eq([id(1), id(3)])));
+        let both = seen.iter().any(|(_, e)| matches!(e, Event::Failure(FailureEvent::Suspect(l)) if l.iter().map(|s| s.member).eq([id(1), id(3)])));
         assert!(both, "{seen:?}");
     }
 
@@ -285,7 +308,7 @@ mod tests {
         s.run(Duration::from_millis(5100));
         s.arrive(3, WireMessage::unicast(id(1), Body::Empty));
         let seen = s.above.lock().unwrap();
-        assert!(seen.iter().any(|(_, e)| matches!(e, Event::Unsuspect(l) if *l == [id(3)])));
+        assert!(seen.iter().any(|(_, e)| matches!(e, Event::Failure(FailureEvent::Unsuspect(l)) if *l == [id(3)])));
     }
 
     #[test]

@@ -3,8 +3,19 @@
 //! With a spread of 0 the order is kept; with a spread, messages may overtake each other, as in a
 //! network.
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
-use crate::{Batch, Cx, Flow, Message, SendRefusal, Time, TimerKey, attributes};
+use crate::Batch;
+use crate::Cx;
+use crate::Flow;
+use crate::Message;
+use crate::SendRefusal;
+use crate::Time;
+use crate::TimerKey;
+use crate::attributes;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
@@ -122,7 +133,8 @@ impl Protocol for Delay {
 mod tests {
     use super::*;
     use crate::testing::solo::Solo;
-    use crate::wire::{Body, Message as WireMessage};
+    use crate::wire::Body;
+    use crate::wire::Message as WireMessage;
     use alloc::boxed::Box;
 
     fn member(config: DelayConfig) -> Solo {

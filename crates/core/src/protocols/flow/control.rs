@@ -3,23 +3,51 @@
 //! A wait for credit ends by credit, by the members that owe it leaving the view, by withdrawal or
 //! by the stop of the stack; the application hears after one second who it is waiting for.
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use super::FlowSettings;
+use super::SlowMember;
 use super::credits::Account;
 use super::grants::multicasts_wait;
-use super::send_queue::{Class, SendQueue, Waiting};
+use super::send_queue::Class;
+use super::send_queue::SendQueue;
+use super::send_queue::Waiting;
 use super::shares::REVIEW;
-use super::slow_receivers::{REMIND, SlowReceivers};
-use super::whole::{RefusedWhole, fragment_of};
-use super::{FlowSettings, SlowMember};
+use super::slow_receivers::REMIND;
+use super::slow_receivers::SlowReceivers;
+use super::whole::RefusedWhole;
+use super::whole::fragment_of;
+use crate::Replied;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Pool;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::Spec;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::stable::who_holds_back;
-use crate::stack::event::Outstanding;
+use crate::stack::query::Outstanding;
 use crate::stack::trace::Admitted;
 use crate::types::capabilities;
-use crate::wire::{Flags, Hints, ProtId};
-use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message,
-    MessageRun, Pool, Protocol, Query, RunFlow, SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid,
-    View,
-};
+use crate::wire::Flags;
+use crate::wire::Hints;
+use crate::wire::ProtId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -161,16 +189,16 @@ impl Protocol for FlowControl {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::View(v)) => self.install(v, cx),
-            (Dir::Up, Event::OwnWindow { full }) if self.pool == Pool::Multicast => {
+            (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install(v, cx),
+            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) if self.pool == Pool::Multicast => {
                 self.window_full = *full;
                 if !full {
                     self.pump(None, cx);
                 }
             }
-            (Dir::Down, Event::CallsPending(true)) => self.overdraw_all(cx),
-            (Dir::Down, Event::Overrun(bytes)) => self.share_out(*bytes, cx),
-            (Dir::Down, Event::Withdraw { op, cause }) => self.withdraw(*op, *cause, cx),
+            (Dir::Down, Event::Flow(FlowEvent::CallsPending(true))) => self.overdraw_all(cx),
+            (Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))) => self.share_out(*bytes, cx),
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => self.withdraw(*op, *cause, cx),
             _ => {}
         }
         Flow::Pass
@@ -205,29 +233,29 @@ impl Protocol for FlowControl {
         self.settle(what, cx);
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::SendCapacity { dest, oob, bytes }
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::SendCapacity { dest, oob, bytes, reply }
                 if dest.is_some() == (self.pool == Pool::Unicast) =>
             {
                 let class = if *oob { Class::Oob } else { Class::Regular };
-                Some(Answer::SendCapacity(self.room(*dest, class, *bytes as u64, group.local)))
+                reply.send(self.room(*dest, class, *bytes as u64, group.local))
             }
-            Query::Unsent if self.waiting_messages > 0 => {
+            Query::Unsent(reply) if self.waiting_messages > 0 => {
                 let by = self.all_blockers(group.local).collect();
-                Some(Answer::Outstanding(Outstanding { count: self.waiting_messages, by }))
+                reply.send(Outstanding { count: self.waiting_messages, by })
             }
-            Query::Queued(filter) => {
-                filter.answer(self.lines.get(&filter.dest)?.all().map(|w| &w.msg))
+            Query::Queued(filter, reply) => {
+                filter.answer(reply, self.lines.get(&filter.dest)?.all().map(|w| &w.msg))
             }
-            Query::Credits(pool) if *pool == self.pool => {
+            Query::Credits(pool, reply) if *pool == self.pool => {
                 let one = |(m, a): (&Uuid, &Account)| self.gauge(*m, a, group.local);
-                Some(Answer::Credits(self.accounts.iter().map(one).collect()))
+                reply.send(self.accounts.iter().map(one).collect())
             }
-            Query::SendTimeout(pool)
+            Query::SendTimeout(pool, reply)
                 if *pool == self.pool && self.settings.slow == SlowMember::Fail =>
             {
-                Some(Answer::Patience(self.settings.slow_timeout))
+                reply.send(self.settings.slow_timeout)
             }
             _ => None,
         }
@@ -338,7 +366,7 @@ impl FlowControl {
         }
         self.put_back(dest, line, cx);
         if was_full && moved {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 

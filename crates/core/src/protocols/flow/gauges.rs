@@ -1,10 +1,13 @@
 //! What the layer tells of itself: how much a line takes, how an account stands.
 
-use super::control::{FlowControl, loops_back};
+use super::control::FlowControl;
+use super::control::loops_back;
 use super::credits::Account;
-use super::send_queue::{Class, SendQueue};
+use super::send_queue::Class;
+use super::send_queue::SendQueue;
 use crate::Uuid;
-use crate::stack::event::{CreditAccount, SendCapacity};
+use crate::stack::query::CreditAccount;
+use crate::stack::query::SendCapacity;
 use alloc::vec::Vec;
 
 impl FlowControl {

@@ -1,16 +1,30 @@
 //! The receiving half of flow control: what arrives is counted, what is consumed is granted, and
 //! requests are answered.
 
-use super::control::{FlowControl, RESYNC};
-use super::credits::{Account, Transit};
-use crate::stack::event::{WindowGauge, WindowKind};
+use super::control::FlowControl;
+use super::control::RESYNC;
+use super::credits::Account;
+use super::credits::Transit;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::DropReason;
+use crate::Message;
+use crate::Pool;
+use crate::Query;
+use crate::Receipt;
+use crate::Trace;
+use crate::Uuid;
+use crate::stack::query::WindowGauge;
+use crate::stack::query::WindowKind;
 use crate::types::batch::Marks;
 use crate::types::capabilities;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::FcHeader;
-use crate::wire::{
-    Body, Flags, Header, ProtId, {self},
-};
-use crate::{Answer, Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trace, Uuid};
+use crate::wire::{self};
 use alloc::vec::Vec;
 
 impl FlowControl {
@@ -135,7 +149,7 @@ impl FlowControl {
 
     /// What `m` has taken of us and not granted, if it needs to be known. A unicast is taken when it
     /// is acknowledged. Multicasts are not acknowledged; how many may be open is limited by
-    /// stability (`Event::OwnWindow`), so there all that was sent counts.
+    /// stability (`FlowEvent::OwnWindow`), so there all that was sent counts.
     pub(super) fn claim(&self, m: Uuid, cx: &Cx<'_>) -> Option<u64> {
         let a = self.accounts.get(&m).filter(|a| a.out.needs_claim())?;
         let used = self.settings.terms.max.saturating_sub(a.out.balance());
@@ -272,7 +286,7 @@ impl FlowControl {
 
 /// Whether admitted multicasts of this member, and those of others that are here, wait for a view.
 pub(super) fn multicasts_wait(cx: &Cx<'_>) -> bool {
-    matches!(cx.ask_below(&Query::MulticastsWait), Some(Answer::Held(true)))
+    cx.ask_below(|reply| Query::MulticastsWait(reply)).unwrap_or(false)
 }
 
 /// The highest numbers that were acknowledged and sent on the connection to `m`.
@@ -282,9 +296,6 @@ pub(super) fn connection(m: Uuid, cx: &Cx<'_>) -> Option<(i64, i64)> {
 }
 
 fn windows(cx: &Cx<'_>) -> impl Iterator<Item = WindowGauge> + use<> {
-    let lists = cx.ask_all_below(&Query::Windows).into_iter().filter_map(|a| match a {
-        Answer::Windows(list) => Some(list),
-        _ => None,
-    });
+    let lists = cx.ask_all_below(|reply| Query::Windows(reply)).into_iter();
     lists.flatten()
 }

@@ -20,11 +20,14 @@ mod whole;
 
 pub use control::FlowControl;
 
-pub(crate) use whole::{RefusedWhole, fragment_of};
+pub(crate) use whole::RefusedWhole;
+pub(crate) use whole::fragment_of;
 
 use crate::Pool;
-use crate::types::attributes::{AttrValue, ByteSize};
-use alloc::string::{String, ToString};
+use crate::types::attributes::AttrValue;
+use crate::types::attributes::ByteSize;
+use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 use credits::Terms;

@@ -1,8 +1,14 @@
 //! What leaves a line without being sent: for a view, or because its call has ended.
 
+use crate::FlowEvent;
 use super::FlowControl;
 use super::send_queue::Waiting;
-use crate::{Cx, Dir, Event, OpId, SendRefusal, Uuid, Withdrawal};
+use crate::Cx;
+use crate::Dir;
+use crate::OpId;
+use crate::SendRefusal;
+use crate::Uuid;
+use crate::Withdrawal;
 use alloc::vec::Vec;
 
 impl FlowControl {
@@ -20,7 +26,7 @@ impl FlowControl {
             }
         }
         if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
@@ -34,7 +40,7 @@ impl FlowControl {
         }
         self.put_back(dest, line, cx);
         if was_full {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
@@ -58,7 +64,7 @@ impl FlowControl {
             }
         }
         if was_full && !self.is_full() {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 }

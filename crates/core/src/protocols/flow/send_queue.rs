@@ -7,8 +7,10 @@
 
 use super::credits::COST_FLOOR;
 use super::whole::fragment_of;
+use crate::Message;
+use crate::OpId;
+use crate::Time;
 use crate::wire::Hints;
-use crate::{Message, OpId, Time};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,8 +1,11 @@
 //! After a socket was overrun, each sender has credit for its share of it (decision 046).
 
 use super::control::FlowControl;
+use crate::Cx;
+use crate::Duration;
+use crate::TimerKey;
+use crate::Uuid;
 use crate::types::capabilities;
-use crate::{Cx, Duration, TimerKey, Uuid};
 use alloc::vec::Vec;
 
 /// Who has sent nothing since the last time gets all its credit again.

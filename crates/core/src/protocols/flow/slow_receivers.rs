@@ -5,12 +5,22 @@
 //! that gave none for the whole time is as good as gone for those who send to it, although it may
 //! answer every question of failure detection: the coordinator is asked to go on without it.
 
+use crate::AckEvent;
+use crate::MembershipEvent;
+use super::FlowSettings;
+use super::SlowMember;
 use super::control::FlowControl;
 use super::credits::Transit;
 use super::grants::connection;
-use super::{FlowSettings, SlowMember};
-use crate::{Cx, Dir, Event, Evidence, Time, TimerKey, Trace, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::Cx;
+use crate::Dir;
+use crate::Evidence;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -79,7 +89,7 @@ const REMIND_AGAIN: Duration = Duration::from_secs(1);
 
 impl FlowControl {
     pub(super) fn remind(&mut self, owing: Vec<Uuid>, cx: &mut Cx<'_>) {
-        cx.raise(Dir::Down, Event::Unacknowledged(owing));
+        cx.raise(Dir::Down, AckEvent::Unacknowledged(owing));
         cx.arm(REMIND, cx.now + REMIND_AGAIN);
     }
 
@@ -123,6 +133,6 @@ impl FlowControl {
         for member in due.iter().copied() {
             cx.trace(|| Trace::Accused { member, by, why: Evidence::NoCredit });
         }
-        cx.raise(Dir::Down, Event::Exclude(due));
+        cx.raise(Dir::Down, MembershipEvent::Exclude(due));
     }
 }

@@ -1,10 +1,12 @@
 //! A message that was cut is refused or sent whole: when its first fragment is refused, the others,
 //! which follow at once, go the same way.
 
-use crate::wire::{
-    Header, ProtId, {self},
-};
-use crate::{Cx, Message, SendRefusal};
+use crate::Cx;
+use crate::Message;
+use crate::SendRefusal;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::{self};
 
 /// The message that was refused last, as long as fragments of it may follow.
 #[derive(Debug, Default)]

@@ -15,19 +15,40 @@ mod split;
 #[cfg(test)]
 mod tests;
 
+use crate::MembershipEvent;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Spec;
+use crate::Traffic;
 use crate::stack::size;
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
-use crate::wire::{
-    Header, Hints, ProtId, {self},
-};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, Message,
-    MessageRun, Protocol, Query, RunFlow, SendRefusal, SendToken, Spec, Traffic,
-};
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assemble::{Assembler, LastFragment, Outcome, Route};
+use assemble::Assembler;
+use assemble::LastFragment;
+use assemble::Outcome;
+use assemble::Route;
 
 crate::attributes! {
     /// Fragmentation (`FRAG2`).
@@ -71,7 +92,7 @@ impl Frag2 {
         let (src, class) = (batch.src, (batch.multicast, batch.oob));
         let own = src == cx.local();
         self.assembler.merge_imminent =
-            matches!(cx.ask_below(&Query::MergeImminent(cx.now)), Some(Answer::Held(true)));
+            cx.ask_below(|reply| Query::MergeImminent(cx.now, reply)).unwrap_or(false);
         let mut out = Vec::with_capacity(batch.len());
         let mut settled: Vec<Consumed> = Vec::new();
         for mut m in batch.take_all() {
@@ -189,7 +210,7 @@ impl Protocol for Frag2 {
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
-        if let (Dir::Up, Event::View(view)) = (dir, ev) {
+        if let (Dir::Up, Event::Membership(MembershipEvent::View(view))) = (dir, ev) {
             let local = cx.local();
             let mut settled = self.assembler.retain(|m| view.contains(m));
             settled.extend(self.assembler.merge(|m| view.reunites(local, m)));
@@ -206,17 +227,14 @@ impl Protocol for Frag2 {
     /// At the end of a turn, no fragment is on its way between the reliable layers and this one.
     fn end_turn(&mut self, cx: &mut Cx<'_>) {
         let arrived = |of, LastFragment { multicast, seqno }| match cx
-            .ask_below(&Query::DeliveredUpTo { of, multicast })
+            .ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply })
         {
-            Some(Answer::Number(delivered)) => delivered.wrapping_sub(seqno) >= 0,
+            Some(delivered) => delivered.wrapping_sub(seqno) >= 0,
             _ => true,
         };
         let interrupted = |Route { position, sequencer }| {
             sequencer.is_some_and(|s| cx.group().members().first() != Some(&s))
-                || matches!(
-                    cx.ask_below(&Query::InterruptedAfter(position)),
-                    Some(Answer::Held(true))
-                )
+                || cx.ask_below(|reply| Query::InterruptedAfter(position, reply)).unwrap_or(false)
         };
         let mut settled = self.assembler.sweep(arrived);
         settled.extend(self.assembler.discard_interrupted(interrupted));
@@ -233,12 +251,12 @@ impl Protocol for Frag2 {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::FragmentSize => Some(Answer::Bytes(self.frag_size as u64)),
-            Query::MaxPayload => Some(Answer::Bytes(size::LARGEST)),
-            Query::Reassembling(m) => Some(Answer::Bytes(self.assembler.bytes_of(*m))),
-            Query::HalfReceived => Some(Answer::HalfReceived(self.assembler.half_received())),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::FragmentSize(reply) => reply.send(self.frag_size as u64),
+            Query::MaxPayload(reply) => reply.send(size::LARGEST),
+            Query::Reassembling(m, reply) => reply.send(self.assembler.bytes_of(*m)),
+            Query::HalfReceived(reply) => reply.send(self.assembler.half_received()),
             _ => None,
         }
     }

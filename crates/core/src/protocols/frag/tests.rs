@@ -1,14 +1,25 @@
 //! Fragmentation must not be noticed, except by memory and packet sizes.
 
 use super::*;
-use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
-use crate::testing::cluster::{Cluster, tagged};
-use crate::testing::solo::{Solo, id, view};
+use crate::OpId;
+use crate::Pool;
+use crate::Rng;
+use crate::Time;
+use crate::Uuid;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::protocols::reliable::ReliableUnicast;
+use crate::protocols::reliable::Unicast3Config;
+use crate::testing::cluster::Cluster;
+use crate::testing::cluster::tagged;
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
 use crate::types::attributes::ByteSize;
-use crate::wire::header::{FragHeader, UnicastHeader};
-use crate::wire::{Body, Flags};
-use crate::{OpId, Pool, Rng, Time, Uuid};
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::header::FragHeader;
+use crate::wire::header::UnicastHeader;
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::time::Duration;
@@ -256,8 +267,8 @@ fn a_new_unicast_connection_discards_the_unfinished_messages_of_the_old_one() {
         m.src = Some(peer.into());
         s.arrive(2, m.with_header(ProtId::UNICAST3, Header::Unicast(header)));
         s.run(Duration::ZERO);
-        match s.ask(&Query::Reassembling(peer)) {
-            Some(Answer::Bytes(bytes)) => bytes,
+        match s.ask(|reply| Query::Reassembling(peer, reply)) {
+            Some(bytes) => bytes,
             other => panic!("{other:?}"),
         }
     };

@@ -4,16 +4,36 @@
 //! becoming coordinator is one step (BEHAVIOURS M16). The coordinator installs its view first, then
 //! multicasts it, then answers the joiners: nobody can be in a view that its creator has not got.
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use super::ACKS;
+use super::BUNDLE;
+use super::Gms;
+use super::Role;
 use super::member::Windows;
+use super::payload;
 use super::requests::NextView;
-use super::synchrony::{is_synchronous, unnumbered};
-use super::{ACKS, BUNDLE, Gms, Role, payload};
+use super::synchrony::is_synchronous;
+use super::synchrony::unnumbered;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Message;
+use crate::Query;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
+use crate::wire::Address;
+use crate::wire::Flags;
+use crate::wire::SeqnoPair;
 use crate::wire::header::GmsHeader;
-use crate::wire::{Address, Flags, SeqnoPair};
-use crate::{Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Uuid, View, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -166,7 +186,7 @@ impl Gms {
         }
         let waits = self.needs_repair(&view, cx);
         if !waits {
-            cx.raise(Dir::Down, Event::PendingView(Arc::clone(&view)));
+            cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
             self.adopt(Arc::clone(&view), Windows::Follow, local, None, cx);
         }
         if view.members.len() > 1 {
@@ -254,7 +274,7 @@ impl Gms {
 
     /// Nothing that the digest of a view names may be dropped before those who need it have it.
     pub(super) fn suspended_for_view(&self) -> Event {
-        Event::SuspendStable(Suspension::View, self.config.view_ack_collection_timeout * 2)
+        Event::Stability(StabilityEvent::SuspendStable(Suspension::View, self.config.view_ack_collection_timeout * 2))
     }
 
     /// The wait for acknowledgements is over, one way or the other.
@@ -263,7 +283,7 @@ impl Gms {
             self.owe_acks(m, times);
         }
         cx.disarm(ACKS);
-        cx.raise(Dir::Down, Event::ResumeStable(Suspension::View));
+        cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::View));
         self.ask_to_leave_now(cx);
     }
 
@@ -342,7 +362,7 @@ impl Gms {
             let local = cx.local();
             let resigned = payload::read_members(&msg.body).unwrap_or_default();
             for m in resigned.into_iter().filter(|m| *m != local) {
-                cx.raise(Dir::Up, Event::Leaves(m));
+                cx.raise(Dir::Up, MembershipEvent::Leaves(m));
             }
         }
         if !stays {
@@ -361,8 +381,8 @@ impl Gms {
             self.report_queued(leaver, cx);
         }
         if leaver == src {
-            cx.raise(Dir::Up, Event::Leaves(leaver));
-            cx.raise(Dir::Down, Event::Leaves(leaver));
+            cx.raise(Dir::Up, MembershipEvent::Leaves(leaver));
+            cx.raise(Dir::Down, MembershipEvent::Leaves(leaver));
         }
         self.let_go(leaver, cx);
         if matches!(self.role, Role::Leaving(_)) {
@@ -373,7 +393,7 @@ impl Gms {
     /// The own digest for the members of `view`, joiners at the start: those given, and those that wait
     /// for their answer. `None` if a member is unknown.
     fn digest_for(&self, view: &View, joiners: &[Uuid], cx: &Cx<'_>) -> Option<Digest> {
-        let Some(Answer::Digest(own)) = cx.ask_below(&Query::Digest) else { return None };
+        let Some(own) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
         let pair = |m: &Uuid| match joiners.contains(m) {
             true => Some(SeqnoPair::default()),
             false => own

@@ -1,9 +1,13 @@
 //! What a joiner has heard and tried: for its decisions, and for the words in which a join that
 //! fails, or that ends alone, is explained.
 
+use crate::Cx;
+use crate::Query;
+use crate::Time;
+use crate::Uuid;
 use crate::stack::event::Found;
-use crate::{Answer, Cx, Query, Time, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -128,8 +132,8 @@ impl JoinHistory {
 
     /// Whom we looked for where, who answered, and what came of it.
     pub(super) fn in_words(&self, cx: &Cx<'_>) -> String {
-        let place = match cx.ask_below(&Query::DiscoveryPlace) {
-            Some(Answer::Words(place)) => place,
+        let place = match cx.ask_below(|reply| Query::DiscoveryPlace(reply)) {
+            Some(place) => place,
             _ => String::from("by discovery"),
         };
         let times = match self.rounds {

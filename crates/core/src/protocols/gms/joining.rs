@@ -6,17 +6,28 @@
 //! join fails; to form a group beside it would split the group. So every join ends in bounded time,
 //! whatever discovery remembers.
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
+use super::Gms;
+use super::JOIN;
+use super::Role;
 use super::join_history::label;
 use super::member::Windows;
-use super::payload::{
-    JoinAnswer, {self},
-};
-use super::{Gms, JOIN, Role};
+use super::payload::JoinAnswer;
+use super::payload::{self};
+use crate::AppEvent;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::Purpose;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
 use crate::stack::event::Found;
 use crate::wire::SeqnoPair;
-use crate::{
-    AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Purpose, Time, Trace, Uuid, View,
-};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -63,7 +74,7 @@ impl Gms {
         let until = cx.now + self.config.join_timeout * 2;
         self.enter(Role::Discovering, cx);
         cx.arm(JOIN, until);
-        cx.raise(Dir::Down, Event::FindMembers { purpose: Purpose::Join, wanted: None });
+        cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None });
     }
 
     fn pause(&mut self, cx: &mut Cx<'_>) {
@@ -194,7 +205,7 @@ impl Gms {
         let digest: Digest = [(local, SeqnoPair::default())].into_iter().collect();
         let view = Arc::new(View::new(0, local, [local]));
         self.install(view, Windows::Set(digest), None, cx);
-        cx.raise(Dir::Down, Event::BecomeServer);
+        cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 
     /// JOIN_RSP. Whoever was asked may answer, however late (JGRP-687), while we are not in a view.
@@ -224,7 +235,7 @@ impl Gms {
         // The creator collects the acknowledgements; if it is gone, its successor answered.
         let ack_to = if view.contains(creator) { creator } else { src };
         self.install(Arc::new(view), Windows::Set(digest), Some(ack_to), cx);
-        cx.raise(Dir::Down, Event::BecomeServer);
+        cx.raise(Dir::Down, MembershipEvent::BecomeServer);
     }
 
     /// A view came while we are not in one. If it is from who was asked, it says that we are let in,

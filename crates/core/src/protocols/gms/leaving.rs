@@ -7,12 +7,19 @@
 //! other leavers stays until they acknowledge it, because it may be the last that can (decision 057). After
 //! [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the driver stops the stack.
 
-use super::payload::{
-    LeaveNotice, {self},
-};
-use super::{Gms, LEAVE, Role};
+use super::Gms;
+use super::LEAVE;
+use super::Role;
+use super::payload::LeaveNotice;
+use super::payload::{self};
+use crate::AppEvent;
+use crate::Cx;
+use crate::DropReason;
+use crate::Message;
+use crate::Query;
+use crate::Time;
+use crate::Uuid;
 use crate::types::capabilities;
-use crate::{Answer, AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -273,8 +280,8 @@ impl Gms {
 /// Sends this member's leave request to `to`, built by `plain` unless it has earlier leaves to report.
 /// This member may be the only one that knows of those, and PRIMARY would count them as crashes.
 fn send_request(to: Uuid, plain: fn(Uuid, Uuid) -> Message, cx: &mut Cx<'_>) {
-    let request = match cx.ask_above(&Query::Resigned) {
-        Some(Answer::Members(resigned)) if !resigned.is_empty() && capabilities::votes(to) => {
+    let request = match cx.ask_above(|reply| Query::Resigned(reply)) {
+        Some(resigned) if !resigned.is_empty() && capabilities::votes(to) => {
             payload::leave_with_resigned(to, cx.local(), &resigned)
         }
         _ => plain(to, cx.local()),

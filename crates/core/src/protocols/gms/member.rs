@@ -1,17 +1,30 @@
 //! What every member does with views: takes those that are newer and contain it, installs them,
 //! acknowledges them, and helps whoever has missed one.
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use super::CURIOUS;
+use super::Gms;
+use super::MAX_EXCLUDED;
+use super::Role;
 use super::last_merge::may_hide_a_merge;
-use super::payload::{
-    Announced, Misfit, {self},
-};
+use super::payload::Announced;
+use super::payload::Misfit;
+use super::payload::{self};
 use super::view_recovery::ViewRecovery;
-use super::{CURIOUS, Gms, MAX_EXCLUDED, Role};
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::GroupChange;
+use crate::Message;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::reliable::multicast_number;
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::{Cx, Digest, Dir, DropReason, Event, GroupChange, Message, Time, Uuid, View};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -232,7 +245,7 @@ impl Gms {
         cx.change(GroupChange::View(Some(Arc::clone(&view))));
         match windows {
             Windows::Follow => {}
-            Windows::Set(digest) => cx.raise(Dir::Down, Event::SetDigest(digest)),
+            Windows::Set(digest) => cx.raise(Dir::Down, StabilityEvent::SetDigest(digest)),
             Windows::Merge(digest) => {
                 let missed = core::mem::take(&mut self.contributions) > 1;
                 let (together, apart): (Vec<_>, Vec<_>) = digest.iter().partition(|(m, _)| {
@@ -240,12 +253,12 @@ impl Gms {
                         .as_deref()
                         .is_some_and(|p| stayed_together(*m, cx.local(), p, &view, missed))
                 });
-                cx.raise(Dir::Down, Event::MergeDigest(apart.into_iter().collect()));
-                cx.raise(Dir::Down, Event::SentSoFar(together.into_iter().collect()));
+                cx.raise(Dir::Down, StabilityEvent::MergeDigest(apart.into_iter().collect()));
+                cx.raise(Dir::Down, StabilityEvent::SentSoFar(together.into_iter().collect()));
             }
         }
-        cx.raise(Dir::Down, Event::View(Arc::clone(&view)));
-        cx.raise(Dir::Up, Event::View(Arc::clone(&view)));
+        cx.raise(Dir::Down, MembershipEvent::View(Arc::clone(&view)));
+        cx.raise(Dir::Up, MembershipEvent::View(Arc::clone(&view)));
         for batch in self.held.release(&view) {
             cx.deliver_up(batch);
         }
@@ -255,7 +268,7 @@ impl Gms {
         }
         // Members that did not know us may not know where we are either (WIRE 34.31).
         if previous.is_none() || view.is_merge() {
-            cx.raise(Dir::Down, Event::AnnounceView);
+            cx.raise(Dir::Down, MembershipEvent::AnnounceView);
         }
         self.answer_joiners(&view, cx);
         self.forgive_silent();

@@ -1,8 +1,12 @@
 //! Who merges with whom. Computed from views alone, so the same reports give the same plan.
 
+use crate::Digest;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::wire::SeqnoPair;
-use crate::{Digest, Uuid, View, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -106,7 +110,8 @@ pub(super) fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::{id, view};
+    use crate::testing::solo::id;
+    use crate::testing::solo::view;
 
     fn report(m: u64, n: u64, members: &[u64]) -> (Uuid, View) {
         (id(m), View::clone(&view(n, members)))

@@ -5,16 +5,31 @@
 //! Whoever does not answer is left out and merged in a later round. Every member that takes part
 //! gives up by its own clock, so a leader that dies blocks nobody (BEHAVIOURS G04).
 
-use super::merge_plan::{
-    Part, {self},
-};
-use super::subgroup::{Contribution, answer_to};
-use super::{Gms, MERGE, Role, payload};
+use crate::StabilityEvent;
+use super::Gms;
+use super::MERGE;
+use super::Role;
+use super::merge_plan::Part;
+use super::merge_plan::{self};
+use super::payload;
+use super::subgroup::Contribution;
+use super::subgroup::answer_to;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
-use crate::wire::header::{GmsHeader, GmsKind};
-use crate::{Cx, Digest, Dir, DropReason, Event, Message, Time, Trace, Uuid, View, ViewId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::wire::header::GmsHeader;
+use crate::wire::header::GmsKind;
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// A merge that this member takes part in.
@@ -215,7 +230,7 @@ impl Gms {
         for m in merging.lead.iter().flat_map(|l| &l.asked) {
             cx.send_down(payload::merge_cancellation(*m, &merging.id));
         }
-        cx.raise(Dir::Down, Event::ResumeStable(Suspension::Merge));
+        cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
     }
 
     /// CANCEL_MERGE.

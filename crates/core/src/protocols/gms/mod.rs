@@ -35,11 +35,17 @@ mod synchrony;
 mod tests;
 mod view_recovery;
 
-use self::batches::{drop_multicasts, is_of_another_site};
+use crate::DiscoveryEvent;
+use crate::FailureEvent;
+use crate::FlushEvent;
+use crate::MembershipEvent;
+use self::batches::drop_multicasts;
+use self::batches::is_of_another_site;
 use self::coordinator::AckRound;
 use self::dismissals::Dismissals;
+use self::holding::Held;
+use self::holding::Limits;
 pub(crate) use self::holding::cost as holding_cost;
-use self::holding::{Held, Limits};
 use self::join_history::JoinHistory;
 use self::last_merge::LastMerge;
 use self::leaving::Leave;
@@ -47,17 +53,42 @@ use self::merging::Merging;
 use self::pending::Pending;
 use self::requests::Requests;
 use self::view_recovery::ViewRecovery;
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::Replied;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Flow;
+use crate::Group;
+use crate::GroupChange;
+use crate::Message;
+use crate::MessageRun;
+use crate::Purpose;
+use crate::Query;
+use crate::RunFlow;
+use crate::Suspicion;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::attributes;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
 use crate::wire::ProtId;
-use crate::wire::header::{GmsHeader, GmsKind};
-use crate::{
-    Answer, AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Group, GroupChange, Message,
-    MessageRun, Purpose, Query, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId,
-    attributes,
-};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::wire::header::GmsHeader;
+use crate::wire::header::GmsKind;
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -443,60 +474,60 @@ impl Protocol for Gms {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::Connect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => {
                 // The layers below hear of it before they are asked to find members.
-                cx.raise(Dir::Down, Event::Connect);
+                cx.raise(Dir::Down, MembershipEvent::Connect);
                 self.connect(cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::Disconnect) => {
-                cx.raise(Dir::Down, Event::Disconnect);
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
+                cx.raise(Dir::Down, MembershipEvent::Disconnect);
                 self.disconnect(cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Found { purpose: Purpose::Join, members }) => {
+            (Dir::Up, Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members })) => {
                 self.found(members, cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Suspect(list)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 self.silent.retain(|m| !list.iter().any(|s| s.member == *m));
                 self.suspect(list, cx);
                 Flow::Pass
             }
-            (Dir::Up, Event::Unsuspect(list)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 list.iter().for_each(|m| self.requests.unsuspect(*m));
                 Flow::Pass
             }
-            (Dir::Down, Event::Exclude(list)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
                 let others = self.ask_to_exclude(list, cx);
                 if !others.is_empty() {
-                    cx.raise(Dir::Down, Event::Exclude(others));
+                    cx.raise(Dir::Down, MembershipEvent::Exclude(others));
                 }
                 Flow::Stop
             }
-            (Dir::Up, Event::NewerView(from)) => {
+            (Dir::Up, Event::Membership(MembershipEvent::NewerView(from))) => {
                 self.hear_of_newer_view(*from, cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Repaired { view, agreed }) => {
+            (Dir::Up, Event::Flush(FlushEvent::Repaired { view, agreed })) => {
                 self.repaired(*view, *agreed, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::DeliveredInAnotherView) => {
+            (Dir::Down, Event::Flush(FlushEvent::DeliveredInAnotherView)) => {
                 if let Some(view) = self.view.clone().filter(|v| synchrony::is_synchronous(v)) {
                     self.say_not_synchronous(view.id, cx);
                 }
                 Flow::Stop
             }
-            (Dir::Up, Event::HoldsUpView(members)) => {
+            (Dir::Up, Event::Flush(FlushEvent::HoldsUpView(members))) => {
                 self.suspect_silent(members, cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::MissesView(members)) => {
+            (Dir::Up, Event::Flush(FlushEvent::MissesView(members))) => {
                 members.iter().for_each(|m| self.send_whole_view(*m, None, cx));
                 Flow::Stop
             }
-            (Dir::Up, Event::MergeViews { views, announced }) => {
+            (Dir::Up, Event::Membership(MembershipEvent::MergeViews { views, announced })) => {
                 self.merge(views, announced, cx);
                 Flow::Stop
             }
@@ -526,29 +557,29 @@ impl Protocol for Gms {
         self.process_requests(cx);
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::MergeRunning => Some(Answer::MergeRunning(self.merging.is_some())),
-            Query::MergeImminent(now) => Some(Answer::Held(
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::MergeRunning(reply) => reply.send(self.merging.is_some()),
+            Query::MergeImminent(now, reply) => reply.send(
                 *now < self.merge_expected_until || self.waiting_merge().is_some(),
-            )),
-            Query::Leaves(m) => Some(Answer::Held(self.requests.leaves(*m))),
-            Query::Removed(m) => Some(Answer::Held(self.is_frozen(*m))),
-            Query::HoldRoom { from, coming, coming_in_all } => {
-                Some(Answer::Bytes(self.held.room(*from, *coming, *coming_in_all)))
+            ),
+            Query::Leaves(m, reply) => reply.send(self.requests.leaves(*m)),
+            Query::Removed(m, reply) => reply.send(self.is_frozen(*m)),
+            Query::HoldRoom { from, coming, coming_in_all, reply } => {
+                reply.send(self.held.room(*from, *coming, *coming_in_all))
             }
-            Query::Joins(m) => {
+            Query::Joins(m, reply) => {
                 let comes = self.latest().is_some_and(|v| !v.is_merge() && v.contains(*m));
-                Some(Answer::Held(comes && !self.is_member(*m)))
+                reply.send(comes && !self.is_member(*m))
             }
-            Query::PrecedesRemoval { of, src, seqno } => {
-                Some(Answer::Held(match self.excluded.contains(of) {
+            Query::PrecedesRemoval { of, src, seqno, reply } => {
+                reply.send(match self.excluded.contains(of) {
                     true => self.stream.is_overtaken(*src, *seqno),
                     false => self.skips_view_of(*of),
-                }))
+                })
             }
-            Query::HeldForView(from) => {
-                Some(Answer::Held(self.held.holds(*from) || self.sets_behind_view(*from)))
+            Query::HeldForView(from, reply) => {
+                reply.send(self.held.holds(*from) || self.sets_behind_view(*from))
             }
             _ => None,
         }

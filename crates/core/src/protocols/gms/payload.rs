@@ -1,13 +1,31 @@
 //! The messages of GMS: how each is built and how its payload is read (WIRE §17.1 to 17.3). Reading
 //! gives `None` for whatever makes no sense; the caller drops and counts it.
 
-use crate::wire::address_codec::{decode_addrs, encode_addrs};
-use crate::wire::header::{GmsHeader, GmsKind};
-use crate::wire::{
-    Body, Decode, DeltaView, Encode, Flags, Header, JoinRsp, MergeId, ProtId, Reader, SeqnoPair,
-    ViewDigest, ViewKind, WriteExt, {self},
-};
-use crate::{Digest, Message, ReferenceDigest, Uuid, View, ViewId};
+use crate::Digest;
+use crate::Message;
+use crate::ReferenceDigest;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::DeltaView;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::JoinRsp;
+use crate::wire::MergeId;
+use crate::wire::ProtId;
+use crate::wire::Reader;
+use crate::wire::SeqnoPair;
+use crate::wire::ViewDigest;
+use crate::wire::ViewKind;
+use crate::wire::WriteExt;
+use crate::wire::address_codec::decode_addrs;
+use crate::wire::address_codec::encode_addrs;
+use crate::wire::header::GmsHeader;
+use crate::wire::header::GmsKind;
+use crate::wire::{self};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;

@@ -6,14 +6,25 @@
 //! But a merged view is not skipped, for nothing else tells the layers above and the application that
 //! members were apart: what follows it waits behind it (decision 041).
 
+use crate::FlushEvent;
+use super::Gms;
 use super::last_merge::LastMerge;
 use super::member::Windows;
+use super::payload;
 use super::synchrony::is_synchronous;
-use super::{Gms, payload};
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::Message;
+use crate::Query;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::types::capabilities;
-use crate::wire::header::{GmsHeader, GmsKind};
-use crate::wire::{ProtId, SeqnoPair};
-use crate::{Batch, Cx, Dir, Event, Message, Query, Uuid, View, ViewId};
+use crate::wire::ProtId;
+use crate::wire::SeqnoPair;
+use crate::wire::header::GmsHeader;
+use crate::wire::header::GmsKind;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -88,7 +99,7 @@ impl Gms {
             pending.announcers.insert(src);
         }
         pending.waiting.push(Batch::of(src, announcement));
-        cx.raise(Dir::Down, Event::ViewOvertaken);
+        cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
     }
 
     /// Whether `m` is in the installed view and not in the one that waits.
@@ -111,7 +122,7 @@ impl Gms {
         // Alone among members of JGroups there is nobody to ask. But the tail of a sequencer has messages of
         // those who stay, and that they may be missing has to be said.
         let ordered =
-            cx.ask_above(&Query::Sequencer).is_some() && !view.contains(current.coordinator());
+            cx.ask_above(|reply| Query::Sequencer(reply)).is_some() && !view.contains(current.coordinator());
         capabilities::is_rgroups(local)
             && current.members.iter().any(|m| !view.contains(*m))
             && current
@@ -177,7 +188,7 @@ impl Gms {
         let synchronous = is_synchronous(&view);
         self.pending = Some(Pending { view, windows, ack_to, announcers, waiting, synchronous });
         let patience = synchronous.then_some(self.config.view_synchrony_timeout);
-        cx.raise(Dir::Down, Event::Freeze { view: frozen, synchronous: patience });
+        cx.raise(Dir::Down, FlushEvent::Freeze { view: frozen, synchronous: patience });
     }
 
     /// A view of ours may wait for what `m` has to report, and `m` is gone: nobody acknowledges it
@@ -188,7 +199,7 @@ impl Gms {
             self.end_round(cx);
         }
         if self.waiting_merge().is_some_and(|v| v.contains(m)) {
-            cx.raise(Dir::Down, Event::ViewOvertaken);
+            cx.raise(Dir::Down, FlushEvent::ViewOvertaken);
         }
     }
 
@@ -244,7 +255,8 @@ impl Gms {
 mod tests {
     use super::*;
     use crate::protocols::gms::GmsConfig;
-    use crate::testing::solo::{id, view};
+    use crate::testing::solo::id;
+    use crate::testing::solo::view;
 
     /// In a view of 1 and 2, where one with 3 and 4 waits.
     fn waiting() -> Gms {

@@ -1,13 +1,28 @@
 //! Merging, as the speaker of a part: collects the digest of its members, hands it to the leader,
 //! installs the merged view. And as a member of the part: answers with the own digest entry.
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use super::Gms;
+use super::Role;
 use super::member::Windows;
-use super::merging::{Lead, Merging};
+use super::merging::Lead;
+use super::merging::Merging;
+use super::payload;
 use super::synchrony::unnumbered;
-use super::{Gms, Role, payload};
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::Query;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
 use crate::types::suspensions::Suspension;
-use crate::wire::{MergeId, SeqnoPair};
-use crate::{Answer, Cx, Digest, Dir, DropReason, Event, Message, Query, Time, Trace, Uuid, View};
+use crate::wire::MergeId;
+use crate::wire::SeqnoPair;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -54,7 +69,7 @@ impl Gms {
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
         self.contributions += 1;
-        cx.raise(Dir::Down, Event::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2));
+        cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2));
         let alone = members.len() == 1;
         if !alone {
             // Our own entry is taken when our copy comes back, so that it covers this message.
@@ -176,7 +191,7 @@ impl Gms {
         self.merging = None;
         cx.disarm(super::MERGE);
         cx.raise(Dir::Down, self.suspended_for_view());
-        cx.raise(Dir::Down, Event::ResumeStable(Suspension::Merge));
+        cx.raise(Dir::Down, StabilityEvent::ResumeStable(Suspension::Merge));
         self.counters.merges_installed += 1;
         cx.trace(|| Trace::Merge { step: "installed" });
         let announcement = payload::merge_view_multicast(&view, &digest);
@@ -185,7 +200,7 @@ impl Gms {
         let windows = if waits {
             Some(windows)
         } else {
-            cx.raise(Dir::Down, Event::PendingView(Arc::clone(&view)));
+            cx.raise(Dir::Down, MembershipEvent::PendingView(Arc::clone(&view)));
             self.adopt(Arc::clone(&view), windows, local, None, cx);
             None
         };
@@ -205,8 +220,8 @@ impl Gms {
 
 fn own_entry(cx: &Cx<'_>) -> Option<SeqnoPair> {
     let local = cx.local();
-    let entry = match cx.ask_below(&Query::DigestOf(local)) {
-        Some(Answer::Digest(d)) => d.get(local),
+    let entry = match cx.ask_below(|reply| Query::DigestOf(local, reply)) {
+        Some(d) => d.get(local),
         _ => None,
     };
     #[cfg(feature = "mutants")]

@@ -2,14 +2,24 @@
 //! the messages; here it is decided which changes are synchronous, and where a view begins: joiners
 //! start clean.
 
+use crate::FlushEvent;
 use super::Gms;
 use super::member::Windows;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::Evidence;
+use crate::Message;
+use crate::Query;
+use crate::Suspicion;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::types::capabilities;
-use crate::wire::{Flags, SeqnoPair};
-use crate::{
-    Answer, AppEvent, Cx, Digest, Dir, Event, Evidence, Message, Query, Suspicion, Trace, Uuid,
-    View, ViewId,
-};
+use crate::wire::Flags;
+use crate::wire::SeqnoPair;
 use alloc::vec::Vec;
 
 /// Whether all members of `view` want it.
@@ -51,7 +61,7 @@ impl Gms {
         if !capabilities::synchronizes(cx.local()) {
             return None;
         }
-        let Some(Answer::Digest(own)) = cx.ask_below(&Query::Digest) else { return None };
+        let Some(own) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
         let given = match windows {
             Windows::Set(digest) => return Some(digest.clone()),
             Windows::Merge(digest) => Some(digest),
@@ -83,7 +93,7 @@ impl Gms {
     /// The view is installed and the application knows: what waited for it goes on.
     pub(super) fn thaw(&self, cx: &mut Cx<'_>) {
         if capabilities::synchronizes(cx.local()) {
-            cx.raise(Dir::Down, Event::Thaw);
+            cx.raise(Dir::Down, FlushEvent::Thaw);
         }
     }
 }

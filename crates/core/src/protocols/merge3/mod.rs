@@ -15,19 +15,45 @@ mod lost_member_probe;
 #[cfg(test)]
 mod tests;
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
 use self::lost_member_probe::LostMemberProbe;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Flow;
+use crate::Message;
+use crate::MessageRun;
+use crate::Purpose;
+use crate::RunFlow;
+use crate::Time;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::attributes;
 use crate::stack::event::Found;
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
 use crate::types::batch::Marks;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::Encode;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::Reader;
+use crate::wire::Writer;
 use crate::wire::header::Merge3Header;
-use crate::wire::{
-    Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer, {self},
-};
-use crate::{
-    Batch, Cx, Dir, DropReason, Event, Flow, Message, MessageRun, Purpose, RunFlow, Time, TimerKey,
-    Uuid, View, ViewId, attributes,
-};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::wire::{self};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -141,7 +167,7 @@ impl Merge3 {
             m.hints |= Hints::DONT_LOOPBACK;
             cx.send_down(m);
         } else {
-            cx.raise(Dir::Down, Event::FindMembers { purpose: Purpose::Merge, wanted: None });
+            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None });
         }
     }
 
@@ -170,7 +196,7 @@ impl Merge3 {
                 self.received += 1;
                 let at = physical.and_then(|a| a.socket_addr());
                 cx.learn(src, name.map(Into::into), at);
-                cx.raise(Dir::Down, Event::AddressLearned(src));
+                cx.raise(Dir::Down, DiscoveryEvent::AddressLearned(src));
                 match view.as_ref().and_then(ViewId::from_wire) {
                     Some(id) => self.receive_report(src, id, at, cx),
                     None => cx.drop_from_peer(DropReason::Malformed, Some(src)),
@@ -203,7 +229,7 @@ impl Merge3 {
             return;
         }
         if id.id > own.id.id && own.contains(src) {
-            cx.raise(Dir::Up, Event::NewerView(src));
+            cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
         if self.may_answer(cx.now) {
             match at {
@@ -301,7 +327,7 @@ impl Merge3 {
                 asking.announced.into_iter().filter(|(m, _)| !asking.views.contains_key(m));
             let announced = others.collect();
             let views = asking.views.into_iter().collect();
-            cx.raise(Dir::Up, Event::MergeViews { views, announced });
+            cx.raise(Dir::Up, MembershipEvent::MergeViews { views, announced });
         }
     }
 
@@ -438,13 +464,13 @@ impl Protocol for Merge3 {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::View(v)) => self.view_installed(v, cx),
-            (Dir::Down, Event::Leaves(member)) => self.recall.leaves(*member),
-            (Dir::Down, Event::AnnounceView) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.view_installed(v, cx),
+            (Dir::Down, Event::Membership(MembershipEvent::Leaves(member))) => self.recall.leaves(*member),
+            (Dir::Down, Event::Membership(MembershipEvent::AnnounceView)) => {
                 self.announce(cx);
                 return Flow::Stop;
             }
-            (Dir::Up, Event::Found { purpose: Purpose::Merge, members }) => {
+            (Dir::Up, Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Merge, members })) => {
                 self.announce_to(members, cx);
                 return Flow::Stop;
             }

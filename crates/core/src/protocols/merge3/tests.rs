@@ -1,7 +1,11 @@
 //! One member with MERGE3, and what it says.
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
 use super::*;
-use crate::testing::solo::{Solo, id, view};
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
 use alloc::boxed::Box;
 
 /// Member 1, coordinator of view 5 with member 2.
@@ -35,7 +39,7 @@ fn kinds(sent: &[wire::Message]) -> Vec<&'static str> {
 
 fn merges(s: &Solo) -> usize {
     let above = s.above.lock().unwrap();
-    above.iter().filter(|(_, e)| matches!(e, Event::MergeViews { .. })).count()
+    above.iter().filter(|(_, e)| matches!(e, Event::Membership(MembershipEvent::MergeViews { .. }))).count()
 }
 
 #[test]
@@ -72,7 +76,7 @@ fn without_multicast_the_answer_goes_to_where_the_other_is() {
 #[test]
 fn without_multicast_those_whom_discovery_finds_are_told() {
     let mut s = member(Merge3Config { multicast: false, ..Merge3Config::default() });
-    s.event_down(Event::AnnounceView);
+    s.event_down(Event::Membership(MembershipEvent::AnnounceView));
     let at = SocketAddr::from(([127, 0, 0, 1], 9000));
     let other = |m, physical| Found {
         member: id(m),
@@ -82,7 +86,7 @@ fn without_multicast_those_whom_discovery_finds_are_told() {
         physical,
     };
     let members = Vec::from([other(3, Some(at)), other(1, Some(at)), other(4, None)]);
-    s.event_up(Event::Found { purpose: Purpose::Merge, members });
+    s.event_up(Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Merge, members }));
     let sent = s.sent();
     assert_eq!((sent.len(), &sent[0].dest), (1, &Some(at.into())));
 }

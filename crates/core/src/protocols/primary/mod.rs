@@ -26,19 +26,42 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use crate::MembershipEvent;
 use self::following::Following;
-use self::leading::{Leading, whole_millis};
-use self::payload::{PrimaryPayload, Said, Stage};
-use self::record::{Epoch, Record};
+use self::leading::Leading;
+use self::leading::whole_millis;
+use self::payload::PrimaryPayload;
+use self::payload::Said;
+use self::payload::Stage;
+use self::record::Epoch;
+use self::record::Record;
+pub use self::rules::Minority;
+pub use self::rules::PrimaryPolicy;
 use self::rules::Rules;
-pub use self::rules::{Minority, PrimaryPolicy};
+use crate::Replied;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::GroupChange;
+use crate::Interests;
+use crate::PrimaryClaim;
+use crate::PrimaryStatus;
+use crate::Protocol;
+use crate::Query;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
 use crate::types::capabilities;
 use crate::wire::ProtId;
-use crate::{
-    Answer, AppEvent, Batch, Cx, Dir, DropReason, Event, Facility, Flow, Group, GroupChange,
-    Interests, PrimaryClaim, PrimaryStatus, Protocol, Query, Spec, Time, TimerKey, Trace, Uuid,
-    View,
-};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -210,7 +233,7 @@ impl Primary {
         // After a pause, an expired lease can be renewed before its timer fires. Operations that
         // arrived in between are waiting for this event.
         if changed || (primary_status == PrimaryStatus::Yes && !was_primary) {
-            cx.raise(Dir::Up, Event::Primary(primary_status));
+            cx.raise(Dir::Up, MembershipEvent::Primary(primary_status));
         }
     }
 
@@ -304,11 +327,11 @@ impl Protocol for Primary {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::View(view)) => self.install(view, cx),
-            (Dir::Down, Event::Connect) => self.resigned = false,
-            (Dir::Down, Event::Disconnect) => self.resign(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.resigned = false,
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => self.resign(cx),
             // It has resigned before it asked to leave.
-            (Dir::Up, Event::Leaves(member)) => self.note_resignation(*member),
+            (Dir::Up, Event::Membership(MembershipEvent::Leaves(member))) => self.note_resignation(*member),
             _ => {}
         }
         Flow::Pass
@@ -324,11 +347,11 @@ impl Protocol for Primary {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::PrimaryAwaits => Some(Answer::Members(self.awaited())),
-            Query::Resigned => {
-                Some(Answer::Members(self.record.resigned.iter().copied().collect()))
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::PrimaryAwaits(reply) => reply.send(self.awaited()),
+            Query::Resigned(reply) => {
+                reply.send(self.record.resigned.iter().copied().collect())
             }
             _ => None,
         }

@@ -2,13 +2,27 @@
 //! whose identity says that they understand it, unnumbered, under RSVP's REQ_ONLY header, which nobody
 //! else sends with a payload (docs/wire-extensions.md).
 
-use super::record::{Epoch, Past, Record};
-use super::rules::{PrimaryPolicy, Rules};
-use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{
-    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer, {self},
-};
-use crate::{Message, Uuid, ViewId};
+use super::record::Epoch;
+use super::record::Past;
+use super::record::Record;
+use super::rules::PrimaryPolicy;
+use super::rules::Rules;
+use crate::Message;
+use crate::Uuid;
+use crate::ViewId;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::DecodeErrorKind;
+use crate::wire::Decoded;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::Reader;
+use crate::wire::Writer;
+use crate::wire::header::RsvpHeader;
+use crate::wire::header::RsvpKind;
+use crate::wire::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;

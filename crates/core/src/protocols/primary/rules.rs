@@ -6,7 +6,8 @@
 use crate::Uuid;
 use crate::types::attributes::AttrValue;
 use alloc::collections::BTreeSet;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 
 /// Which part of a split group goes on as the primary one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

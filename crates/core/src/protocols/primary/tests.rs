@@ -1,12 +1,24 @@
 //! Groups of members on a network that loses what the test wants lost. Views are installed by hand,
 //! so that they can come in any order, and to some members never.
 
-use super::{Minority, Primary, PrimaryConfig, PrimaryPolicy};
-use crate::testing::solo::{Solo, pass_time};
+use crate::MembershipEvent;
+use super::Minority;
+use super::Primary;
+use super::PrimaryConfig;
+use super::PrimaryPolicy;
+use crate::AppEvent;
+use crate::Event;
+use crate::PrimaryStatus;
+use crate::Rng;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::testing::solo::Solo;
+use crate::testing::solo::pass_time;
 use crate::types::capabilities;
-use crate::{AppEvent, Event, PrimaryStatus, Rng, Time, Uuid, View};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -85,7 +97,9 @@ impl Members {
     }
 }
 
-use PrimaryStatus::{No, Unknown, Yes};
+use PrimaryStatus::No;
+use PrimaryStatus::Unknown;
+use PrimaryStatus::Yes;
 
 #[test]
 fn a_view_of_enough_founders_becomes_the_primary_one() {
@@ -148,7 +162,7 @@ fn nobody_waits_for_a_member_that_has_left() {
     let mut m = Members::keep_majority(3, 2);
     m.install(1, &[0, 1, 2]);
     m.pass(LEASE);
-    m.all[2].event_down(Event::Disconnect);
+    m.all[2].event_down(Event::Membership(MembershipEvent::Disconnect));
     assert_eq!(m.says(2), Unknown);
     m.pass(ms(1));
     m.part = [0, 0, 1].into();
@@ -156,7 +170,7 @@ fn nobody_waits_for_a_member_that_has_left() {
     m.pass(ms(50));
     assert_eq!((m.says(0), m.says(1)), (Yes, Yes));
     // Of two, one that stays is a majority of those that did not leave.
-    m.all[0].event_down(Event::Disconnect);
+    m.all[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     m.pass(ms(1));
     m.install(3, &[1]);
     m.pass(ms(50));
@@ -169,7 +183,7 @@ fn a_leader_that_has_said_that_it_leaves_leads_no_later_view() {
     let mut m = Members::keep_majority(3, 2);
     m.install(1, &[0, 1]);
     m.pass(LEASE);
-    m.all[0].event_down(Event::Disconnect);
+    m.all[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     m.install(2, &[0, 1, 2]);
     m.pass(LEASE);
     assert_eq!(m.all_say(), [Unknown, Unknown, Unknown]);
@@ -185,7 +199,7 @@ fn the_coordinator_knows_from_the_request_that_a_member_has_left() {
     m.pass(LEASE);
     m.part = [0, 1].into();
     let leaver = m.all[1].stack.local();
-    m.all[0].event_up(Event::Leaves(leaver));
+    m.all[0].event_up(Event::Membership(MembershipEvent::Leaves(leaver)));
     m.install(2, &[0]);
     m.pass(ms(10));
     assert_eq!(m.says(0), Yes);

@@ -13,13 +13,19 @@ mod unfinished;
 mod unicast;
 mod window;
 
-pub use multicast::{MulticastSettings, Nakack2Config, Nakack4Config, ReliableMulticast};
-pub use unicast::{ReliableUnicast, Unicast3Config, Unicast4Config, UnicastSettings};
+pub use multicast::MulticastSettings;
+pub use multicast::Nakack2Config;
+pub use multicast::Nakack4Config;
+pub use multicast::ReliableMulticast;
+pub use unicast::ReliableUnicast;
+pub use unicast::Unicast3Config;
+pub use unicast::Unicast4Config;
+pub use unicast::UnicastSettings;
 
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Header, ProtId, {self},
-};
+use crate::wire::{self};
 
 /// The protocols that number multicasts.
 const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
@@ -56,7 +62,8 @@ pub(crate) fn take_number(whole: &mut wire::Message, from: &wire::Message) {
     }
 }
 
-pub(crate) use window::{LEAST_COST, cost as memory_cost};
+pub(crate) use window::LEAST_COST;
+pub(crate) use window::cost as memory_cost;
 
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,13 @@
 //! Small payloads that stay in a window are copied out of the receive buffer they came in: a few
 //! bytes would keep all of it alive. Copies share chunks, so that one costs no allocation of its own.
 
-use super::kept::{Kept, Pattern};
-use crate::wire::{
-    Body, ProtId, {self},
-};
-use bytes::{Bytes, BytesMut};
+use super::kept::Kept;
+use super::kept::Pattern;
+use crate::wire::Body;
+use crate::wire::ProtId;
+use crate::wire::{self};
+use bytes::Bytes;
+use bytes::BytesMut;
 
 /// Payloads up to this length are copied; larger ones are a fair share of their buffer.
 const SMALL: usize = 1024;

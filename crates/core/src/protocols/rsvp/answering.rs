@@ -1,24 +1,40 @@
 //! The receiver's half: when a synchronous message is acknowledged.
 //!
-//! "Received" is what the reliable layers say ([`Event::SyncArrived`]), as the message may wait in
+//! "Received" is what the reliable layers say ([`AckEvent::SyncArrived`]), as the message may wait in
 //! a window for others. "Contiguous" is true of an ordered message that comes by here; an
 //! out-of-band one waits until the window has moved over it. "Delivered" is what the application has
 //! consumed ([`inbox`](super::inbox)), and everything before it. If that takes long, the sender is told
 //! that the message is here, so that it does not repeat it.
 
+use super::HOLDING;
+use super::ID_MASK;
+use super::Rsvp;
 use super::coverage::Coverage;
 use super::flush_payload::FlushPayload;
-use super::inbox::{Inboxes, Source};
-use super::{HOLDING, ID_MASK, Rsvp, level_of, with_level};
+use super::inbox::Inboxes;
+use super::inbox::Source;
+use super::level_of;
+use super::with_level;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Disposition;
+use crate::Message;
+use crate::Pool;
+use crate::RsvpTag;
+use crate::SyncLevel;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
 use crate::types::batch::Marks;
 use crate::types::capabilities;
-use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{
-    Body, Flags, Header, ProtId, {self},
-};
-use crate::{
-    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View,
-};
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::header::RsvpHeader;
+use crate::wire::header::RsvpKind;
+use crate::wire::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

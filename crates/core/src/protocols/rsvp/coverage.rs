@@ -7,13 +7,20 @@
 
 use super::flush_payload::Positions;
 use super::inbox::Source;
-use crate::protocols::reliable::{connection_id, sequence_number};
-use crate::stack::event::StreamPosition;
+use crate::Cx;
+use crate::Message;
+use crate::Query;
+use crate::Uuid;
+use crate::View;
+use crate::protocols::reliable::connection_id;
+use crate::protocols::reliable::sequence_number;
+use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
 use crate::types::capabilities;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::Sequencer2Header;
-use crate::wire::{Flags, Header, ProtId};
-use crate::{Answer, Cx, Message, Query, Uuid, View};
 
 /// Header type: the sequence number of the sender's last own multicast.
 const OWN_POSITION: u8 = 8;
@@ -53,11 +60,11 @@ pub(super) struct Streams {
 /// Only reliable at the end of a turn, when no batch is on its way up.
 pub(super) fn is_delivered(source: Source, number: i64, cx: &Cx<'_>) -> bool {
     let (of, multicast) = source;
-    let delivered = match cx.ask_below(&Query::DeliveredUpTo { of, multicast }) {
-        Some(Answer::Number(n)) => n.wrapping_sub(number) >= 0,
+    let delivered = match cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast, reply }) {
+        Some(n) => n.wrapping_sub(number) >= 0,
         _ => true,
     };
-    delivered && !matches!(cx.ask_below(&Query::HeldForView(of)), Some(Answer::Held(true)))
+    delivered && !cx.ask_below(|reply| Query::HeldForView(of, reply)).unwrap_or(false)
 }
 
 impl Coverage {
@@ -118,9 +125,7 @@ impl Streams {
     /// A position behind all multicasts of this member on `path` that are no longer queued.
     pub(super) fn position(&self, path: Path, cx: &Cx<'_>) -> Option<Positions> {
         let stream = if path == Path::Ordered { self.sequencer?.0 } else { cx.local() };
-        let Answer::Digest(digest) = cx.ask_below(&Query::DigestOf(stream))? else {
-            return None;
-        };
+        let digest = cx.ask_below(|reply| Query::DigestOf(stream, reply))?;
         let pair = digest.get(stream)?;
         let streams =
             [(stream, if path == Path::Ordered { pair.delivered } else { pair.received })].into();
@@ -142,11 +147,11 @@ impl Streams {
             return;
         }
         let Some((sequencer, _)) = self.sequencer else { return };
-        if !self.sent_unordered || cx.ask_below(&Query::Sequencer).is_none() {
+        if !self.sent_unordered || cx.ask_below(|reply| Query::Sequencer(reply)).is_none() {
             return;
         }
-        let of = |member| match cx.ask_below(&Query::DigestOf(member)) {
-            Some(Answer::Digest(digest)) => digest.get(member),
+        let of = |member| match cx.ask_below(|reply| Query::DigestOf(member, reply)) {
+            Some(digest) => digest.get(member),
             _ => None,
         };
         let position = match Path::of(m, true, cx) {
@@ -212,8 +217,7 @@ impl Streams {
         // Gaps in a replaced connection are never filled. A sender abandons a connection with
         // unacknowledged messages only when it excludes the receiver, which also ends its waits.
         let is_replaced = |conn_id| {
-            let query = Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id });
-            matches!(cx.ask_below(&query), Some(Answer::Held(true)))
+                        cx.ask_below(|reply| Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id }, reply)).unwrap_or(false)
         };
         let own = |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
         coverage.own.is_none_or(own) && coverage.ordered.is_none_or(ordered)

@@ -11,18 +11,33 @@
 //! A JGroups member cannot be asked. Of its messages those are covered that some member of this
 //! toolkit had received when it was asked, and it counts as done when STABLE says so.
 
+use crate::StabilityEvent;
 use super::Rsvp;
 use super::coverage::is_delivered;
-use super::flush_payload::{FlushPayload, Positions, Status, Step};
+use super::flush_payload::FlushPayload;
+use super::flush_payload::Positions;
+use super::flush_payload::Status;
+use super::flush_payload::Step;
 use super::inbox::Source;
 use super::reports::Reporter;
-use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
-use crate::stack::queued::{Filter, Paths};
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::Disposition;
+use crate::Duration;
+use crate::OpId;
+use crate::Query;
+use crate::SendToken;
+use crate::Time;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
+use crate::stack::app::Backlog;
+use crate::stack::app::SyncEnd;
+use crate::stack::app::SyncOutcome;
+use crate::stack::queued::Filter;
+use crate::stack::queued::Paths;
 use crate::types::capabilities;
-use crate::{
-    Answer, Cx, Digest, Dir, Disposition, Duration, Event, OpId, Query, SendToken, Time, TimerKey,
-    Uuid, View,
-};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -150,7 +165,7 @@ fn remove_if<T>(
 
 /// Whether `former` was removed from the view before its multicast `number` was delivered here.
 fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
-    let Some(Answer::FormerMembers(list)) = cx.ask_below(&Query::FormerMembers) else {
+    let Some(list) = cx.ask_below(|reply| Query::FormerMembers(reply)) else {
         return false;
     };
     list.iter().any(|(m, delivered)| *m == former && delivered.wrapping_sub(number) < 0)
@@ -158,10 +173,7 @@ fn ended_before(former: Uuid, number: i64, cx: &Cx<'_>) -> bool {
 
 /// The next serial number, and the driver's backlog.
 fn submissions(cx: &Cx<'_>) -> (u64, Backlog) {
-    match cx.ask_above(&Query::Submissions) {
-        Some(Answer::Submissions { next_serial, backlog }) => (next_serial, backlog),
-        _ => (0, Backlog::default()),
-    }
+    cx.ask_above(|reply| Query::Submissions(reply)).unwrap_or_default()
 }
 
 impl Rsvp {
@@ -205,7 +217,7 @@ impl Rsvp {
                 Ask::Numbering(before) => {
                     let earlier =
                         Filter { dest: None, before, paths: Paths::All, accepted_only: true };
-                    let above = cx.ask_above(&Query::Queued(earlier)).is_some();
+                    let above = cx.ask_above(|reply| Query::Queued(earlier, reply)).is_some();
                     return !above && !earlier.matches_below(cx);
                 }
             };
@@ -225,9 +237,9 @@ impl Rsvp {
     /// The last sequence number of this member, of the sequencer, and of each member that cannot be
     /// asked.
     fn what_was_sent(cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
-        let Some(Answer::Digest(digest)) = cx.ask_below(&Query::Digest) else { return Vec::new() };
-        let sequencer = match cx.ask_below(&Query::Sequencer) {
-            Some(Answer::Members(sequencer)) => sequencer.first().copied(),
+        let Some(digest) = cx.ask_below(|reply| Query::Digest(reply)) else { return Vec::new() };
+        let sequencer = match cx.ask_below(|reply| Query::Sequencer(reply)) {
+            Some(sequencer) => sequencer,
             _ => None,
         };
         let told = |(m, _): &(Uuid, _)| {
@@ -318,7 +330,7 @@ impl Rsvp {
                 .collect();
             let visit = Visit::Receiving(target.streams.clone());
             insert_bounded(&mut self.flushes.visits, key, (visit, false));
-            cx.raise(Dir::Down, Event::SentSoFar(sent));
+            cx.raise(Dir::Down, StabilityEvent::SentSoFar(sent));
         }
     }
 

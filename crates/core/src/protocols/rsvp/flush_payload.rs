@@ -2,11 +2,21 @@
 //! members only, under RSVP's own REQ_ONLY header, which nobody else sends with a payload
 //! (docs/wire-extensions.md).
 
-use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{
-    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer, {self},
-};
-use crate::{Message, Uuid};
+use crate::Message;
+use crate::Uuid;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::DecodeErrorKind;
+use crate::wire::Decoded;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::Reader;
+use crate::wire::Writer;
+use crate::wire::header::RsvpHeader;
+use crate::wire::header::RsvpKind;
+use crate::wire::{self};
 use alloc::vec::Vec;
 
 /// The layout, and what follows it.

@@ -20,20 +20,45 @@ mod reports;
 mod tests;
 mod waiting;
 
+use crate::AckEvent;
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::Spec;
+use crate::SyncLevel;
+use crate::TimerKey;
+use crate::Traffic;
+use crate::Uuid;
 use crate::stack::app::SyncEnd;
-use crate::stack::event::SendCapacity;
+use crate::stack::query::SendCapacity;
 use crate::wire::ProtId;
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
-    Protocol, Query, RunFlow, SendRefusal, Spec, SyncLevel, TimerKey, Traffic, Uuid,
-};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
-use flush::{FLUSH, Flushes};
-use waiting::{Counters, PendingSync, Unadmitted};
+use flush::FLUSH;
+use flush::Flushes;
+use waiting::Counters;
+use waiting::PendingSync;
+use waiting::Unadmitted;
 
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
@@ -183,18 +208,18 @@ impl Protocol for Rsvp {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::View(view)) => {
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.streams.install(view);
                 self.forget_leavers(view);
                 self.install(view, cx);
                 self.flush_in(view, cx);
             }
-            (Dir::Up, Event::StableEverywhere(stable)) => self.flush_stable(stable, cx),
-            (Dir::Down, Event::Flush { op, until }) => {
+            (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => self.flush_stable(stable, cx),
+            (Dir::Down, Event::Ack(AckEvent::Flush { op, until })) => {
                 self.flush(*op, *until, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::OutcomeDiscarded(op)) => {
+            (Dir::Down, Event::Ack(AckEvent::OutcomeDiscarded(op))) => {
                 match self.reports.take(*op) {
                     Some((reports::Reporter::Send, failed)) => {
                         self.unreported_failures.extend(failed)
@@ -206,15 +231,15 @@ impl Protocol for Rsvp {
                 }
                 return Flow::Stop;
             }
-            (Dir::Up, Event::SyncArrived { from, id }) => self.arrived(*from, *id, cx),
-            (Dir::Up, Event::SyncCovered { id, by }) => self.covered(*id, *by, cx),
+            (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => self.arrived(*from, *id, cx),
+            (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => self.covered(*id, *by, cx),
             // The calls of the application are withdrawn one by one after this event.
-            (Dir::Down, Event::Closing) => self.close_flushes(cx),
-            (Dir::Down, Event::Disconnect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.disconnect(cx);
                 self.close_flushes(cx);
             }
-            (Dir::Down, Event::Withdraw { op, cause })
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause }))
                 if self.withdraw(*op, *cause, cx) || self.withdraw_flush(*op, cx) =>
             {
                 return Flow::Stop;
@@ -256,19 +281,16 @@ impl Protocol for Rsvp {
         self.look_at_visits(cx);
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::Syncs => Some(Answer::Syncs(self.syncs.len() as u64)),
-            Query::SyncDefaults => Some(Answer::SyncDefaults {
-                level: self.default_level(),
-                timeout: self.config.timeout,
-            }),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::Syncs(reply) => reply.send(self.syncs.len() as u64),
+            Query::SyncDefaults(reply) => reply.send((self.default_level(), self.config.timeout)),
             // No id is free: everything waits, so that the order is kept.
-            Query::SendCapacity { .. } if self.syncs.len() >= MAX_OUTSTANDING => {
-                Some(Answer::SendCapacity(SendCapacity {
+            Query::SendCapacity { reply, .. } if self.syncs.len() >= MAX_OUTSTANDING => {
+                reply.send(SendCapacity {
                     limited_by: self.missing_longest(),
                     ..SendCapacity::default()
-                }))
+                })
             }
             _ => None,
         }

@@ -3,7 +3,8 @@
 //! A future can be dropped after its outcome is ready. Each failure is reported only once, so the
 //! failures of such an outcome go into the next one.
 
-use crate::{OpId, Uuid};
+use crate::OpId;
+use crate::Uuid;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 

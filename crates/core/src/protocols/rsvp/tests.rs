@@ -1,15 +1,25 @@
 //! How synchronous sends end.
 
+use crate::AckEvent;
+use crate::MembershipEvent;
 use super::*;
-use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::OpId;
+use crate::View;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
 use crate::stack::app;
-use crate::testing::cluster::{Cluster, tagged};
-use crate::testing::solo::{Solo, id, view};
-use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{
-    Address, Body, Flags, Header, {self},
-};
-use crate::{OpId, View};
+use crate::testing::cluster::Cluster;
+use crate::testing::cluster::tagged;
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::header::RsvpHeader;
+use crate::wire::header::RsvpKind;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -116,7 +126,7 @@ fn repeated(lost: bool) -> Vec<Uuid> {
     assert_eq!(c.result(0, op), None);
     let events = c.members[0].below.lock().expect("no test panics while it holds this");
     let to = events.iter().filter_map(|(_, ev)| match ev {
-        Event::RepeatSync { to, .. } => Some(to.clone()),
+        Event::Ack(AckEvent::RepeatSync { to, .. }) => Some(to.clone()),
         _ => None,
     });
     to.flatten().collect()
@@ -162,7 +172,7 @@ fn leaving_ends_the_wait_and_names_who_is_missing() {
     c.consuming[1] = false;
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.step();
-    c.members[0].event_down(Event::Disconnect);
+    c.members[0].event_down(Event::Membership(MembershipEvent::Disconnect));
     c.step();
     let o = c.outcome(0, op).expect("it has ended");
     assert_eq!((o.end, &o.missing[..]), (SyncEnd::Closed, &[c.id(1)][..]));

@@ -1,16 +1,43 @@
 //! The sender's half: who is waited for, and how the wait ends.
 
+use crate::AckEvent;
+use crate::FlowEvent;
+use super::ID_MASK;
+use super::MAX_OUTSTANDING;
+use super::REMIND;
+use super::Rsvp;
+use super::level_of;
 use super::probes::SyncMulticast;
 use super::reports::Reporter;
-use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
-use crate::stack::app::{SyncEnd, SyncOutcome, SyncRequest};
+use super::with_level;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Dir;
+use crate::Flow;
+use crate::Message;
+use crate::OpId;
+use crate::Query;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::SyncLevel;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::Withdrawal;
+use crate::stack::app::SyncEnd;
+use crate::stack::app::SyncOutcome;
+use crate::stack::app::SyncRequest;
 use crate::types::capabilities;
-use crate::wire::header::{RsvpHeader, RsvpKind};
-use crate::wire::{Address, Flags, Header, Hints, ProtId};
-use crate::{
-    Answer, AppEvent, Cx, Dir, Event, Flow, Message, OpId, Query, SendRefusal, SendToken,
-    SyncLevel, Time, TimerKey, Trace, Uuid, View, ViewId, Withdrawal,
-};
+use crate::wire::Address;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::header::RsvpHeader;
+use crate::wire::header::RsvpKind;
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use core::mem;
@@ -373,7 +400,7 @@ impl Rsvp {
         missing.sort_unstable();
         missing.dedup();
         if !missing.is_empty() {
-            cx.raise(Dir::Down, Event::Unacknowledged(missing));
+            cx.raise(Dir::Down, AckEvent::Unacknowledged(missing));
         }
         for (id, to, expired) in again {
             self.probe(id, &to, cx);
@@ -381,7 +408,7 @@ impl Rsvp {
                 continue;
             }
             self.counters.repeats += to.len() as u64;
-            cx.raise(Dir::Down, Event::RepeatSync { id, to });
+            cx.raise(Dir::Down, AckEvent::RepeatSync { id, to });
         }
         if let Some(next) = self.syncs.values().map(|s| s.repeat_at).min() {
             cx.arm(REMIND, next);
@@ -445,7 +472,7 @@ impl Rsvp {
             cx.disarm(REMIND);
         }
         if was_full {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
         Some(sync)
     }
@@ -456,7 +483,7 @@ impl Rsvp {
         for sync in syncs {
             match sync {
                 (_, Some(op), false) => {
-                    cx.raise(Dir::Down, Event::Withdraw { op, cause: Withdrawal::Closed });
+                    cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
                 }
                 (id, ..) => self.finish(id, SyncEnd::Closed, cx),
             }
@@ -535,14 +562,14 @@ impl Rsvp {
 /// Who of these cannot be sent a copy of `msg` at once. Of a large message only the first fragment
 /// must fit for it to leave.
 fn without_room(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
-    let bytes = match cx.ask_below(&Query::FragmentSize) {
-        Some(Answer::Bytes(size)) => msg.length().min(size as usize),
+    let bytes = match cx.ask_below(|reply| Query::FragmentSize(reply)) {
+        Some(size) => msg.length().min(size as usize),
         _ => msg.length(),
     };
     let oob = msg.has(Flags::OOB);
-    let is_full = |m: &Uuid| match cx.ask_below(&Query::SendCapacity { dest: Some(*m), oob, bytes })
+    let is_full = |m: &Uuid| match cx.ask_below(|reply| Query::SendCapacity { dest: Some(*m), oob, bytes, reply })
     {
-        Some(Answer::SendCapacity(room)) => !room.immediate,
+        Some(room) => !room.immediate,
         _ => false,
     };
     to.iter().copied().filter(is_full).collect()

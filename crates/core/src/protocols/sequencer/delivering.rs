@@ -4,22 +4,43 @@
 //! of somebody else: receipts going up name an account here ([`Accounts`]), and what is consumed of
 //! it is passed on as consumed of the sequencer.
 
+use crate::FlushEvent;
+use crate::MembershipEvent;
+use crate::StateEvent;
 use super::Sequencer;
 use super::fragments::is_partial;
 use super::seen::Seen;
-use super::stale_order::{ends_term, is_void};
+use super::stale_order::ends_term;
+use super::stale_order::is_void;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Message;
+use crate::Ordered;
+use crate::Pool;
+use crate::Query;
+use crate::Receipt;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::reliable::multicast_number;
 use crate::types::capabilities;
-use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{
-    Address, Decode, Header, ProtId, Reader, {self},
-};
-use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Message, Ordered, Pool, Query,
-    Receipt, Trace, Uuid, View,
-};
+use crate::wire::Address;
+use crate::wire::Decode;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::Reader;
+use crate::wire::header::SequencerHeader;
+use crate::wire::header::SequencerKind;
+use crate::wire::{self};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -288,7 +309,7 @@ impl Sequencer {
         cx: &mut Cx<'_>,
     ) {
         if before.is_some_and(|before| self.delivering.has_skipped(before, view, cx.local())) {
-            cx.raise(Dir::Down, Event::DeliveredInAnotherView);
+            cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
         }
         let beyond = core::mem::take(&mut self.delivering.beyond);
         let before = before.unwrap_or(view);
@@ -303,7 +324,7 @@ impl Sequencer {
             cx.trace(|| Trace::FlushIncomplete { of: of.clone() });
             cx.notify_app(AppEvent::FlushIncomplete { of });
         }
-        cx.raise(Dir::Up, Event::View(Arc::clone(view)));
+        cx.raise(Dir::Up, MembershipEvent::View(Arc::clone(view)));
         self.deliver_all(src, beyond, cx);
     }
 
@@ -314,7 +335,7 @@ impl Sequencer {
         let early = core::mem::take(&mut self.delivering.early);
         for (src, mut messages) in early {
             // What it ordered for the other side of a merge was delivered there before this view.
-            if let Some(Answer::Number(last)) = cx.ask_below(&Query::MergeBoundary(src)) {
+            if let Some(last) = cx.ask_below(|reply| Query::MergeBoundary(src, reply)) {
                 let before = |m: &mut Message| multicast_number(m).is_some_and(|n| n <= last);
                 for m in messages.extract_if(.., before) {
                     self.delivering.skip(src, &m, cx);
@@ -407,8 +428,7 @@ impl Sequencer {
         if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.own) {
             return;
         }
-        let query = Query::PrecedesRemoval { of: sender, src: ordered.by, seqno: ordered.number };
-        if matches!(cx.ask_below(&query), Some(Answer::Held(true)))
+                if cx.ask_below(|reply| Query::PrecedesRemoval { of: sender, src: ordered.by, seqno: ordered.number, reply }).unwrap_or(false)
             && self.delivering.reported.insert(sender)
         {
             cx.trace(|| Trace::OrderedTailDiscarded { of: sender });
@@ -443,10 +463,10 @@ impl Sequencer {
             self.counters.duplicates += 1;
             cx.drop_from_peer(DropReason::Duplicate, Some(sender));
             if self.delivering.reunited.contains(&sender) {
-                cx.raise(Dir::Down, Event::DeliveredInAnotherView);
+                cx.raise(Dir::Down, FlushEvent::DeliveredInAnotherView);
             }
             if !own && !partial && capabilities::is_rgroups(sender) {
-                cx.raise(Dir::Up, Event::OrderedAgain { author: sender, seqno });
+                cx.raise(Dir::Up, StateEvent::OrderedAgain { author: sender, seqno });
             }
             return false;
         }
@@ -482,7 +502,7 @@ fn cuts_stream_short(before: &View, view: &View, local: Uuid) -> bool {
 
 /// Whether `m` is no member yet, and will be with the view that waits.
 fn joins(m: Uuid, cx: &Cx<'_>) -> bool {
-    !cx.is_member(m) && matches!(cx.ask_below(&Query::Joins(m)), Some(Answer::Held(true)))
+    !cx.is_member(m) && cx.ask_below(|reply| Query::Joins(m, reply)).unwrap_or(false)
 }
 
 /// Who sent what `src` has ordered, and under which number of its own.

@@ -6,10 +6,11 @@
 use super::delivering::unwrap;
 use super::stale_order::is_void;
 use crate::Uuid;
-use crate::wire::header::{FragHeader, SequencerKind};
-use crate::wire::{
-    Header, ProtId, {self},
-};
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::header::FragHeader;
+use crate::wire::header::SequencerKind;
+use crate::wire::{self};
 
 fn header(m: &wire::Message) -> Option<FragHeader> {
     match m.headers.get(ProtId::FRAG2)? {

@@ -29,24 +29,51 @@ mod uniform;
 pub(crate) use fragments::ordered_fragment;
 pub(crate) use stale_order::void_if_relieved;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Pool;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::Spec;
+use crate::TimerKey;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::flow::RefusedWhole;
-use crate::stack::event::{Outstanding, SendCapacity};
+use crate::stack::query::Outstanding;
+use crate::stack::query::SendCapacity;
 use crate::types::capabilities;
-use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{
-    Flags, Header, Hints, ProtId, {self},
-};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
-    Pool, Protocol, Query, RunFlow, SendRefusal, Spec, TimerKey, Traffic, Uuid, View,
-};
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::header::SequencerHeader;
+use crate::wire::header::SequencerKind;
+use crate::wire::{self};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use delivering::Delivering;
-use forwarding::{Own, Pace};
-use ordering::{Forwarded, Ordering};
-use uniform::{ADVANCE, Uniform};
+use forwarding::Own;
+use forwarding::Pace;
+use ordering::Forwarded;
+use ordering::Ordering;
+use uniform::ADVANCE;
+use uniform::Uniform;
 
 crate::attributes! {
     /// Total order of multicasts (`SEQUENCER`).
@@ -199,7 +226,7 @@ impl Sequencer {
     fn tell_of_room(&mut self, cx: &mut Cx<'_>) {
         let full = self.own.is_full();
         if core::mem::replace(&mut self.was_full, full) && !full {
-            cx.raise(Dir::Up, Event::Writable);
+            cx.raise(Dir::Up, FlowEvent::Writable);
         }
     }
 
@@ -244,7 +271,7 @@ impl Sequencer {
         let former = self.sequencer();
         let before = self.view.replace(Arc::clone(view));
         let next = view.coordinator();
-        if let Some(Answer::Credits(accounts)) = cx.ask_below(&Query::Credits(Pool::Multicast)) {
+        if let Some(accounts) = cx.ask_below(|reply| Query::Credits(Pool::Multicast, reply)) {
             self.most_credit = accounts.iter().map(|a| a.max).max().unwrap_or(u64::MAX);
         }
         self.uniform.leave_view(view, cx);
@@ -303,8 +330,8 @@ fn is_outside(m: &wire::Message) -> bool {
 
 /// What flow control below says; without it there is room for everything.
 fn room_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendCapacity> {
-    match cx.ask_below(&Query::SendCapacity { dest, oob: false, bytes }) {
-        Some(Answer::SendCapacity(room)) => Some(room),
+    match cx.ask_below(|reply| Query::SendCapacity { dest, oob: false, bytes, reply }) {
+        Some(room) => Some(room),
         _ => None,
     }
 }
@@ -405,11 +432,11 @@ impl Protocol for Sequencer {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::View(view)) => {
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Withdraw { op, cause }) => self.withdraw(*op, *cause, cx),
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => self.withdraw(*op, *cause, cx),
             _ => {}
         }
         Flow::Pass
@@ -453,28 +480,28 @@ impl Protocol for Sequencer {
         }
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::SendCapacity { dest: None, oob: false, .. } if self.view.is_some() => {
-                Some(Answer::SendCapacity(self.room()))
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::SendCapacity { dest: None, oob: false, reply, .. } if self.view.is_some() => {
+                reply.send(self.room())
             }
-            Query::DeliveredUpTo { of, multicast: true } if self.sequencer() == Some(*of) => {
-                self.uniform.delivered().map(Answer::Number)
+            Query::DeliveredUpTo { of, multicast: true, reply } if self.sequencer() == Some(*of) => {
+                self.uniform.delivered().and_then(|value| reply.send(value))
             }
-            Query::Unsent if self.own.len() > 0 || self.uniform.holds(group.local) => {
+            Query::Unsent(reply) if self.own.len() > 0 || self.uniform.holds(group.local) => {
                 let by = match &self.in_line {
                     Some(line) => line.by.clone(),
                     None => self.sequencer().into_iter().collect(),
                 };
-                Some(Answer::Outstanding(Outstanding { count: self.own.len() as u64, by }))
+                reply.send(Outstanding { count: self.own.len() as u64, by })
             }
-            Query::Queued(filter) if filter.dest.is_none() => filter.answer(self.own.queued()),
-            Query::HeldForView(of) if self.delivering.holds(*of, self.sequencer()) => {
-                Some(Answer::Held(true))
+            Query::Queued(filter, reply) if filter.dest.is_none() => filter.answer(reply, self.own.queued()),
+            Query::HeldForView(of, reply) if self.delivering.holds(*of, self.sequencer()) => {
+                reply.send(true)
             }
-            Query::Sequencer => Some(Answer::Members(self.sequencer().into_iter().collect())),
-            Query::DeliveredAhead if self.uniform.is_overtaken(self.sequencer()) => {
-                Some(Answer::DeliveredAhead(true))
+            Query::Sequencer(reply) => reply.send(self.sequencer()),
+            Query::DeliveredAhead(reply) if self.uniform.is_overtaken(self.sequencer()) => {
+                reply.send(true)
             }
             _ => None,
         }

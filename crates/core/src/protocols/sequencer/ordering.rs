@@ -4,17 +4,37 @@
 //! the sequencer, as its sender has a view already that this member will have soon, waits here until
 //! that view is installed, or until it is delivered through another sequencer.
 
-use super::{Budget, Sequencer, Waits, forwarding, runs};
+use super::Budget;
+use super::Sequencer;
+use super::Waits;
+use super::forwarding;
+use super::runs;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::DropReason;
+use crate::Message;
+use crate::Pool;
+use crate::Receipt;
+use crate::Uuid;
+use crate::View;
 use crate::types::capabilities;
-use crate::types::message_run::{MessageRun, Order};
-use crate::wire::header::{SequencerHeader, SequencerKind};
-use crate::wire::{
-    Body, Encode, Flags, Header, ProtId, Wrapped, {self},
-};
-use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View};
-use alloc::collections::{BTreeSet, VecDeque};
+use crate::types::message_run::MessageRun;
+use crate::types::message_run::Order;
+use crate::wire::Body;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::Wrapped;
+use crate::wire::header::SequencerHeader;
+use crate::wire::header::SequencerKind;
+use crate::wire::{self};
+use alloc::collections::BTreeSet;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 
 /// Messages that wait for a view: 4 MB of credit are 110,000 of the smallest that are forwarded together.
 const MOST_HELD: usize = 1 << 20;

@@ -4,9 +4,11 @@
 //! In JGroups several threads of a sender may overtake each other between number and forwarding:
 //! of such a sender the last numbers are remembered one by one.
 
+use crate::Uuid;
+use crate::View;
 use crate::types::capabilities;
-use crate::{Uuid, View};
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 
 /// Members that left are remembered too: they may come back with what was delivered before.
 const MOST_FORMER: usize = 256;

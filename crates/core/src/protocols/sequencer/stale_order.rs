@@ -6,12 +6,15 @@
 use super::Sequencer;
 use super::delivering::origin;
 use super::ordering::view_number;
+use crate::Cx;
+use crate::View;
 use crate::types::capabilities;
-use crate::wire::header::{Sequencer2Header, SequencerKind};
-use crate::wire::{
-    Body, Header, ProtId, {self},
-};
-use crate::{Cx, View};
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::header::Sequencer2Header;
+use crate::wire::header::SequencerKind;
+use crate::wire::{self};
 
 /// The kind of header, beside those that SEQUENCER2 has.
 const VOID: u8 = 4;

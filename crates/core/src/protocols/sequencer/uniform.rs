@@ -4,16 +4,26 @@
 //! numbers. Nobody does so until somebody wants it: a member that does speaks first in each view, and the
 //! others follow. What still waits when the view ends is delivered behind [`AppEvent::NotUniform`].
 
+use crate::AppEvent;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::DropReason;
+use crate::MessageRun;
+use crate::Query;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::reliable::multicast_number;
 use crate::types::capabilities;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::Sequencer2Header;
-use crate::wire::{
-    Body, Flags, Header, ProtId, {self},
-};
-use crate::{
-    Answer, AppEvent, Batch, Consumed, Cx, DropReason, MessageRun, Query, TimerKey, Uuid, View,
-};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::wire::{self};
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 
 /// Something has come in this turn.
 pub(super) const ADVANCE: TimerKey = TimerKey(2);
@@ -161,8 +171,8 @@ impl Uniform {
             return self.give_up(cx);
         }
         let (sequencer, number) = (view.coordinator(), view.id.id);
-        let here = match cx.ask_below(&Query::DeliveredUpTo { of: sequencer, multicast: true }) {
-            Some(Answer::Number(n)) => n,
+        let here = match cx.ask_below(|reply| Query::DeliveredUpTo { of: sequencer, multicast: true, reply }) {
+            Some(n) => n,
             _ => 0,
         };
         let everywhere = reach(&self.of_sequencers, sequencer, view);

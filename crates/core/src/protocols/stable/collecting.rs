@@ -1,16 +1,19 @@
 //! The coordinator's part: collecting reports, telling what is stable, and telling it again to those
 //! who seem not to know. The last of these any member can do that has heard it.
 
-use super::form::{
-    Form, {self},
-};
+use super::RESEND_PAUSE;
+use super::Stable;
+use super::form::Form;
+use super::form::{self};
 use super::round::Round;
-use super::{RESEND_PAUSE, Stable};
+use crate::Cx;
+use crate::ReferenceDigest;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::wire::Hints;
 use crate::wire::header::StableKind;
-use crate::wire::{
-    Hints, {self},
-};
-use crate::{Cx, ReferenceDigest, Time, Uuid, View};
+use crate::wire::{self};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

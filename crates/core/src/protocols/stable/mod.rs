@@ -19,26 +19,58 @@ mod form;
 mod round;
 mod vectors;
 
-use super::reliable::{LEAST_COST, memory_cost, multicast_number};
-use crate::stack::event::{HeldBack, StabilityGauge};
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use super::reliable::LEAST_COST;
+use super::reliable::memory_cost;
+use super::reliable::multicast_number;
+use crate::Replied;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Duration;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::Query;
+use crate::ReferenceDigest;
+use crate::RunFlow;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
+use crate::stack::query::HeldBack;
+use crate::stack::query::StabilityGauge;
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspensions;
-use crate::wire::header::{StableHeader, StableKind};
-use crate::wire::{Flags, Header, Hints, ProtId};
-use crate::{
-    Answer, Batch, Cx, Dir, DropReason, Duration, Event, Facility, Flow, Group, Interests, Message,
-    MessageRun, Protocol, Query, ReferenceDigest, RunFlow, Spec, Time, TimerKey, Trace, Traffic,
-    Uuid, View, ViewId,
-};
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::header::StableHeader;
+use crate::wire::header::StableKind;
 use ages::Ages;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use form::{Form, Said};
+use form::Form;
+use form::Said;
 use round::Round;
-use vectors::{Unreadable, Vectors};
+use vectors::Unreadable;
+use vectors::Vectors;
 
 crate::attributes! {
     /// Agreement on what is delivered everywhere (JGroups `STABLE`).
@@ -239,7 +271,7 @@ impl Stable {
 
     /// The marks of the members of `view`; `None` if one is missing.
     fn own_digest(view: &View, cx: &Cx<'_>) -> Option<ReferenceDigest> {
-        let Some(Answer::Digest(all)) = cx.ask_below(&Query::Digest) else { return None };
+        let Some(all) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
         ReferenceDigest::of(view, &all)
     }
 
@@ -251,9 +283,9 @@ impl Stable {
         cx.disarm(REPEAT);
         cx.trace(|| Trace::Stability { view: view.id });
         if full.iter().any(|(m, _)| !capabilities::flushes(m)) {
-            cx.raise(Dir::Up, Event::StableEverywhere(full.clone()));
+            cx.raise(Dir::Up, StabilityEvent::StableEverywhere(full.clone()));
         }
-        cx.raise(Dir::Down, Event::Stable(full));
+        cx.raise(Dir::Down, StabilityEvent::Stable(full));
         // The timer fires after the windows were purged.
         if self.is_due() {
             cx.arm(VOLUME, cx.now);
@@ -279,7 +311,7 @@ impl Stable {
             self.counters.view_mismatch += 1;
             let theirs = header.view.as_ref().and_then(ViewId::from_wire);
             if theirs.is_some_and(|theirs| theirs.id > view.id.id) {
-                cx.raise(Dir::Up, Event::NewerView(from));
+                cx.raise(Dir::Up, MembershipEvent::NewerView(from));
             }
             return cx.drop_from_peer(DropReason::Stale, Some(from));
         }
@@ -360,7 +392,7 @@ impl Stable {
 
 /// Who keeps this member's multicasts from becoming stable, as far as it can know.
 pub(crate) fn who_holds_back(cx: &Cx<'_>) -> Vec<Uuid> {
-    let Some(Answer::Stability(gauge)) = cx.ask_below(&Query::Stability) else {
+    let Some(gauge) = cx.ask_below(|reply| Query::Stability(reply)) else {
         return Vec::new();
     };
     let local = cx.local();
@@ -448,18 +480,18 @@ impl Protocol for Stable {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::View(v)) => self.install(v, cx),
-            (Dir::Down, Event::SuspendStable(why, time)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install(v, cx),
+            (Dir::Down, Event::Stability(StabilityEvent::SuspendStable(why, time))) => {
                 self.suspensions.begin(*why, cx.now + *time + *time / 10);
             }
-            (Dir::Down, Event::ResumeStable(why)) => {
+            (Dir::Down, Event::Stability(StabilityEvent::ResumeStable(why))) => {
                 let was_last = self.suspensions.end(*why, cx.now);
                 if was_last {
                     self.begin_round();
                 }
             }
-            (Dir::Up, Event::OwnWindow { full }) => self.press(*full, cx),
-            (Dir::Up, Event::AskedForStable(from)) => self.answer_late_request(*from, cx),
+            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => self.press(*full, cx),
+            (Dir::Up, Event::Stability(StabilityEvent::AskedForStable(from))) => self.answer_late_request(*from, cx),
             _ => {}
         }
         Flow::Pass
@@ -477,20 +509,20 @@ impl Protocol for Stable {
         }
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::Stability => {
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::Stability(reply) => {
                 let running = self.round.as_ref().filter(|r| r.voted() > 0);
                 let missing = |r: &Round| {
                     let members = group.members().iter().enumerate();
                     members.filter(|(i, _)| !r.has_voted(*i)).map(|(_, m)| *m).collect()
                 };
-                Some(Answer::Stability(StabilityGauge {
+                reply.send(StabilityGauge {
                     waiting_for: running.map(missing).unwrap_or_default(),
                     held_back: self.held_back.clone(),
                     bytes: self.bytes,
                     oldest: self.ages.oldest(),
-                }))
+                })
             }
             _ => None,
         }

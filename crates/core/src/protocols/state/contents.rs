@@ -4,10 +4,11 @@
 //! messages that the application never gets: those sent before a join or during a partition, and
 //! the member's own messages without loopback. [`Contents`] records what did reach the application.
 
-use crate::wire::{
-    SeqnoPair, {self},
-};
-use crate::{Digest, Uuid, View};
+use crate::Digest;
+use crate::Uuid;
+use crate::View;
+use crate::wire::SeqnoPair;
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -193,7 +194,9 @@ impl Contents {
 
 #[cfg(test)]
 mod tests {
-    use super::Inclusion::{Included, Later, Missing};
+    use super::Inclusion::Included;
+    use super::Inclusion::Later;
+    use super::Inclusion::Missing;
     use super::*;
     use crate::wire::Encode;
 

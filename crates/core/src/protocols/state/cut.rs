@@ -4,15 +4,24 @@
 //! says what was delivered, and at which the asking member can have everything behind it.
 
 use super::contents::Contents;
-use super::dialect::{Dialect, Said};
+use super::dialect::Dialect;
+use super::dialect::Said;
 use super::held::Contained;
 use super::own_digest;
+use crate::Cx;
+use crate::Digest;
+use crate::Message;
+use crate::Query;
+use crate::Uuid;
 use crate::types::capabilities;
-use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
-use crate::wire::{
-    Body, Header, ProtId, SeqnoPair, {self},
-};
-use crate::{Answer, Cx, Digest, Message, Query, Uuid};
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::SeqnoPair;
+use crate::wire::header::StateTransferHeader;
+use crate::wire::header::StateTransferKind;
+use crate::wire::header::StreamingKind;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -84,8 +93,8 @@ impl PartialMessages {
     const MAX_LISTED: usize = 16;
 
     pub(super) fn now(cx: &Cx<'_>) -> Self {
-        match cx.ask_below(&Query::HalfReceived) {
-            Some(Answer::HalfReceived(half)) => Self(half),
+        match cx.ask_below(|reply| Query::HalfReceived(reply)) {
+            Some(half) => Self(half),
             _ => Self::default(),
         }
     }
@@ -140,14 +149,14 @@ pub(super) enum Obstacle {
 impl History {
     pub(super) fn now(cx: &Cx<'_>) -> Self {
         let PartialMessages(half) = PartialMessages::now(cx);
-        let former = match cx.ask_below(&Query::FormerMembers) {
-            Some(Answer::FormerMembers(former)) => former,
+        let former = match cx.ask_below(|reply| Query::FormerMembers(reply)) {
+            Some(former) => former,
             _ => Vec::new(),
         };
         let ahead =
-            matches!(cx.ask_below(&Query::DeliveredAhead), Some(Answer::DeliveredAhead(true)));
+            cx.ask_below(|reply| Query::DeliveredAhead(reply)).unwrap_or(false);
         let is_held =
-            |m: &Uuid| matches!(cx.ask_below(&Query::HeldForView(*m)), Some(Answer::Held(true)));
+            |m: &Uuid| cx.ask_below(|reply| Query::HeldForView(*m, reply)).unwrap_or(false);
         let held_for_view = cx.group().members().iter().any(is_held);
         Self { delivered: own_digest(cx), former, half, ahead, held_for_view }
     }

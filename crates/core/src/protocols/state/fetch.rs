@@ -9,23 +9,45 @@
 //! provider leaves, refuses or says nothing more, the next member is asked and everything begins
 //! anew, because the state of another member has another cut.
 
+use crate::MembershipEvent;
+use super::FETCH;
+use super::StateTransfer;
 use super::applied::Applied;
 use super::contents::Contents;
-use super::cut::{Cut, PartialMessages};
-use super::dialect::{Dialect, Said};
-use super::held::{Held, Item};
+use super::cut::Cut;
+use super::cut::PartialMessages;
+use super::dialect::Dialect;
+use super::dialect::Said;
+use super::held::Held;
+use super::held::Item;
 use super::incoming::Incoming;
-use super::{FETCH, StateTransfer, own_digest};
-use crate::stack::app::{
-    FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome,
-};
+use super::own_digest;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Flow;
+use crate::Message;
+use crate::OpId;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::stack::app::FetchState;
+use crate::stack::app::FetchedState;
+use crate::stack::app::StateAttempt;
+use crate::stack::app::StateEnd;
+use crate::stack::app::StateFailure;
+use crate::stack::app::StateOutcome;
 use crate::types::capabilities;
+use crate::wire::Body;
+use crate::wire::Exception;
+use crate::wire::Flags;
+use crate::wire::Reader;
+use crate::wire::SeqnoPair;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
-use crate::{
-    AppEvent, Batch, Cx, Digest, Dir, DropReason, Event, Flow, Message, OpId, Time, Trace, Uuid,
-    View,
-};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -489,7 +511,7 @@ impl StateTransfer {
                     }
                     cx.deliver_up(batch);
                 }
-                Item::View(view) => cx.raise(Dir::Up, Event::View(view)),
+                Item::View(view) => cx.raise(Dir::Up, MembershipEvent::View(view)),
                 Item::OrderedAgain(author, seqno) => self.ordered_again(author, seqno, cx),
             }
         }

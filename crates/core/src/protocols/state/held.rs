@@ -1,10 +1,21 @@
 //! What waits above the network for a state: multicasts and views, in order.
 
 use super::applied::Applied;
-use super::contents::{Contents, Inclusion};
-use crate::wire::{Hints, SeqnoPair};
-use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
-use alloc::collections::{BTreeMap, VecDeque};
+use super::contents::Contents;
+use super::contents::Inclusion;
+use crate::Batch;
+use crate::Consumed;
+use crate::Digest;
+use crate::Disposition;
+use crate::Message;
+use crate::Pool;
+use crate::Receipt;
+use crate::Uuid;
+use crate::View;
+use crate::wire::Hints;
+use crate::wire::SeqnoPair;
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -16,7 +27,7 @@ const LEAST: u64 = 128;
 pub(super) enum Item {
     Messages(Batch),
     View(Arc<View>),
-    /// See [`Event::OrderedAgain`](crate::Event::OrderedAgain).
+    /// See [`StateEvent::OrderedAgain`](crate::StateEvent::OrderedAgain).
     OrderedAgain(Uuid, i64),
 }
 
@@ -141,7 +152,7 @@ impl Contained {
         self.contents.replace(state);
     }
 
-    /// See [`Event::Skipped`](crate::Event::Skipped). The last state may contain some of them.
+    /// See [`StateEvent::Skipped`](crate::StateEvent::Skipped). The last state may contain some of them.
     pub(super) fn skip(&mut self, of: Uuid, after: i64, last: i64) {
         let in_state = self.upto.get(&of).copied().unwrap_or(0);
         self.contents.skip(of, after.max(in_state), last);

@@ -2,9 +2,13 @@
 //! provider may send.
 
 use super::cut::Cut;
-use super::room::{RoomPayload, Wish};
+use super::room::RoomPayload;
+use super::room::Wish;
+use crate::Consumed;
+use crate::Message;
+use crate::Time;
+use crate::Uuid;
 use crate::types::capabilities;
-use crate::{Consumed, Message, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;

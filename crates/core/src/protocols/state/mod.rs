@@ -26,25 +26,47 @@ mod receive;
 mod room;
 mod serve;
 
-pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
-pub use self::contents::{Contents, Inclusion};
+pub use self::config::StateConfig;
+pub use self::config::StateSettings;
+pub use self::config::StateSockConfig;
+pub use self::config::StateTransferConfig;
+pub use self::contents::Contents;
+pub use self::contents::Inclusion;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::StateEvent;
 use self::dialect::Dialect;
 use self::fetch::Fetch;
 use self::room::RoomPayload;
 use self::serve::Serving;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Flow;
+use crate::Group;
+use crate::MessageRun;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::TimerKey;
+use crate::Uuid;
 use crate::stack::app::StateEnd;
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
 use crate::stack::size::LARGEST;
 use crate::types::batch::Marks;
+use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
-use crate::wire::{
-    Flags, {self},
-};
-use crate::{
-    Answer, Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, Group, MessageRun, Query,
-    RunFlow, SendRefusal, TimerKey, Uuid,
-};
+use crate::wire::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -213,32 +235,32 @@ impl Protocol for StateTransfer {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::FetchState(f)) => {
+            (Dir::Down, Event::State(StateEvent::FetchState(f))) => {
                 self.begin_fetch(f, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::AnswerState(a)) => {
+            (Dir::Down, Event::State(StateEvent::AnswerState(a))) => {
                 self.answer_request(a, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::TakeState(t)) => {
+            (Dir::Down, Event::State(StateEvent::TakeState(t))) => {
                 self.take(t, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::Withdraw { op, .. }) => self.withdraw_fetch(*op, cx),
-            (Dir::Down, Event::Closing | Event::Disconnect) => {
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => self.withdraw_fetch(*op, cx),
+            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => {
                 self.close(cx);
                 Flow::Pass
             }
-            (Dir::Up, Event::Skipped { of, after, last }) => {
+            (Dir::Up, Event::State(StateEvent::Skipped { of, after, last })) => {
                 self.contained.skip(*of, *after, *last);
                 Flow::Stop
             }
-            (Dir::Up, Event::OrderedAgain { author, seqno }) => {
+            (Dir::Up, Event::State(StateEvent::OrderedAgain { author, seqno })) => {
                 self.ordered_again(*author, *seqno, cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::View(view)) => {
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 self.contained.contents.enter(view);
                 self.contained.applied.enter(view);
                 self.unfinished.retain(|m| view.contains(*m));
@@ -272,12 +294,12 @@ impl Protocol for StateTransfer {
         self.cut_where_possible(cx);
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::StateLimit => Some(Answer::Bytes(match self.settings.dialect {
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::StateLimit(reply) => reply.send(match self.settings.dialect {
                 Dialect::Whole => LARGEST,
                 Dialect::Streamed | Dialect::Socket => u64::MAX,
-            })),
+            }),
             _ => None,
         }
     }
@@ -301,14 +323,14 @@ impl Protocol for StateTransfer {
 
 /// What this member has delivered.
 fn own_digest(cx: &Cx<'_>) -> Digest {
-    let Some(Answer::Digest(mut digest)) = cx.ask_below(&Query::Digest) else {
+    let Some(mut digest) = cx.ask_below(|reply| Query::Digest(reply)) else {
         return Digest::default();
     };
     // In uniform order the last multicasts of the sequencer may wait between the windows and here.
     if let Some(&of) = cx.group().members().first()
         && let Some(pair) = digest.get(of)
-        && let Some(Answer::Number(delivered)) =
-            cx.ask_below(&Query::DeliveredUpTo { of, multicast: true })
+        && let Some(delivered) =
+            cx.ask_below(|reply| Query::DeliveredUpTo { of, multicast: true, reply })
     {
         digest.set(of, wire::SeqnoPair { delivered, ..pair });
     }

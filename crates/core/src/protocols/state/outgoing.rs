@@ -5,18 +5,28 @@
 //! not read delay no state. To a JGroups member parts are messages like others, which wait for its
 //! credit.
 
+use crate::StabilityEvent;
 use super::StateTransfer;
 use super::dialect::Dialect;
-use super::room::{RoomPayload, Wish};
+use super::room::RoomPayload;
+use super::room::Wish;
 use super::serve::Step;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
 use crate::stack::size::carried_below;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
+use crate::wire::Body;
+use crate::wire::Headers;
 use crate::wire::header::StreamingKind;
-use crate::wire::{
-    Body, Headers, {self},
-};
-use crate::{AppEvent, Cx, Dir, DropReason, Event, SendRefusal, SendToken, Time, Trace, Uuid};
+use crate::wire::{self};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -184,7 +194,7 @@ impl StateTransfer {
             && cx.now >= out.renewed + RENEW
         {
             out.renewed = cx.now;
-            cx.raise(Dir::Down, Event::SuspendStable(Suspension::State(to), UNSTABLE));
+            cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::State(to), UNSTABLE));
         }
         let left = out.queue.is_empty() && matches!(out.end, End::After(_));
         if left {

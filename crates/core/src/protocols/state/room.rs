@@ -4,9 +4,17 @@
 //! Whoever does not get one gets the next: they are repeated while nothing comes.
 
 use super::dialect::Dialect;
+use crate::Message;
+use crate::Uuid;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::DecodeErrorKind;
+use crate::wire::Decoded;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Reader;
+use crate::wire::Writer;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Reader, Writer};
-use crate::{Message, Uuid};
 
 /// The layout, and what follows it.
 const VERSION: u8 = 1;

@@ -6,26 +6,47 @@
 //! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
 //! [`super::outgoing`] says.
 
-use super::cut::{Cut, History, Obstacle, PartialMessages};
-use super::dialect::{Dialect, Said};
+use crate::StabilityEvent;
+use super::FLUSH;
+use super::StateTransfer;
+use super::cut::Cut;
+use super::cut::History;
+use super::cut::Obstacle;
+use super::cut::PartialMessages;
+use super::dialect::Dialect;
+use super::dialect::Said;
 use super::fetch::Fetch;
-use super::outgoing::{Outgoing, PART, exempt};
-use super::{FLUSH, StateTransfer};
-use crate::stack::app::{AnswerState, StateAnswer};
+use super::outgoing::Outgoing;
+use super::outgoing::PART;
+use super::outgoing::exempt;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::Query;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::stack::app::AnswerState;
+use crate::stack::app::StateAnswer;
 use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
+use crate::wire::Body;
+use crate::wire::Exception;
+use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
-use crate::wire::{Body, Exception, Flags};
-use crate::{
-    Answer, AppEvent, Cx, Digest, Dir, DropReason, Event, Message, Query, SendRefusal, SendToken,
-    Time, Trace, Uuid, View,
-};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use bytes::BytesMut;
 use core::time::Duration;
 
 /// JGroups' default of BARRIER.flush_timeout, for stacks without BARRIER.
@@ -117,8 +138,8 @@ impl StateTransfer {
             }
             Some(Step::Waiting { .. }) | None => {}
         }
-        let flush = match cx.ask_below(&Query::Barrier) {
-            Some(Answer::Barrier { flush, .. }) => flush,
+        let flush = match cx.ask_below(|reply| Query::Barrier(reply)) {
+            Some((flush, _)) => flush,
             _ => FLUSH_TIMEOUT,
         };
         let wanted = h.digest.as_ref().and_then(Digest::from_wire).unwrap_or_default();
@@ -187,7 +208,7 @@ impl StateTransfer {
             let request = self.serving.last_request;
             if !capabilities::is_rgroups(*requester) {
                 // It will replace its windows by the digest, and must still find what follows.
-                cx.raise(Dir::Down, Event::SuspendStable(Suspension::State(*requester), UNSTABLE));
+                cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::State(*requester), UNSTABLE));
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
@@ -324,7 +345,7 @@ impl StateTransfer {
                 if !capabilities::is_rgroups(to) {
                     cx.raise(
                         Dir::Down,
-                        Event::SuspendStable(Suspension::State(to), UNSTABLE_AFTER),
+                        StabilityEvent::SuspendStable(Suspension::State(to), UNSTABLE_AFTER),
                     );
                 }
                 if let Some(token) = token {

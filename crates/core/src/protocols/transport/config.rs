@@ -6,7 +6,10 @@ use crate::node::TransportKind;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
 use alloc::string::String;
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use core::net::IpAddr;
+use core::net::Ipv4Addr;
+use core::net::Ipv6Addr;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 /// The configuration of one of the transports.

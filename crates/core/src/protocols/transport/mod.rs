@@ -11,20 +11,47 @@ mod receive;
 mod routing;
 mod unresolved;
 
-pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
+pub use config::InProcessConfig;
+pub use config::TcpConfig;
+pub use config::TransportConfig;
+pub use config::UdpConfig;
 
-use crate::stack::net::{NetEvent, NetOp};
-use crate::stack::size::{HEADROOM, LARGEST};
-use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{Header, ProtId};
-use crate::{
-    Answer, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun, Protocol, Query,
-    RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic, Uuid, View,
-};
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
+use crate::Replied;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::SendRefusal;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
+use crate::stack::size::HEADROOM;
+use crate::stack::size::LARGEST;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::header::Rtt;
+use crate::wire::header::TpHeader;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bundler::{Bundler, Closed, Target};
+use bundler::Bundler;
+use bundler::Closed;
+use bundler::Target;
 use core::time::Duration;
 use unresolved::Unresolved;
 
@@ -227,8 +254,8 @@ impl Protocol for Transport {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::View(v)) => self.install_view(v, cx),
-            (Dir::Down, Event::AddressLearned(m)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.install_view(v, cx),
+            (Dir::Down, Event::Discovery(DiscoveryEvent::AddressLearned(m))) => {
                 if let Some(at) = self.address_of(*m, cx) {
                     self.release(*m, at, cx);
                 }
@@ -238,12 +265,12 @@ impl Protocol for Transport {
         Flow::Pass
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::PacketSize => Some(Answer::Bytes(self.config.max_size() as u64)),
-            Query::MaxPayload => {
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::PacketSize(reply) => reply.send(self.config.max_size() as u64),
+            Query::MaxPayload(reply) => {
                 let around = HEADROOM + group.cluster.len() as u64;
-                Some(Answer::Bytes(self.config.frame_limit()?.saturating_sub(around).min(LARGEST)))
+                reply.send(self.config.frame_limit()?.saturating_sub(around).min(LARGEST))
             }
             _ => None,
         }
@@ -265,7 +292,7 @@ impl Protocol for Transport {
             NetEvent::Frame { frame, from } => self.receive(frame, from, cx),
             NetEvent::Run { start, payloads, from } => self.receive_run(start, payloads, from, cx),
             NetEvent::Undecodable { error, from } => Self::undecodable(error, from, cx),
-            NetEvent::ConnectionRefused(at) => cx.raise(Dir::Up, Event::ConnectionRefused(at)),
+            NetEvent::ConnectionRefused(at) => cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at)),
             // Of protocols that are not in this stack.
             NetEvent::Discovery(_)
             | NetEvent::MonitorAccepted { .. }

@@ -5,12 +5,24 @@
 //! cluster leaves a trace in our state.
 
 use super::Transport;
+use crate::Batch;
+use crate::Cx;
+use crate::DropReason;
+use crate::Message;
+use crate::MessageRun;
+use crate::Uuid;
 use crate::stack::net::without_scope;
-use crate::wire::header::{Rtt, TpHeader};
-use crate::wire::{
-    Address, Flags, Frame, FrameBody, Header, ProtId, RunStart, Version, {self},
-};
-use crate::{Batch, Cx, DropReason, Message, MessageRun, Uuid};
+use crate::wire::Address;
+use crate::wire::Flags;
+use crate::wire::Frame;
+use crate::wire::FrameBody;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::RunStart;
+use crate::wire::Version;
+use crate::wire::header::Rtt;
+use crate::wire::header::TpHeader;
+use crate::wire::{self};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;

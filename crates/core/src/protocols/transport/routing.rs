@@ -1,14 +1,25 @@
 //! Where a message goes: back to this member, to the group, to a member's physical address, or into
 //! the queue of those whose address is not known yet.
 
-use super::bundler::{Closed, Content, Target};
+use crate::DiscoveryEvent;
+use super::TICK;
+use super::Transport;
+use super::bundler::Closed;
+use super::bundler::Content;
+use super::bundler::Target;
 use super::unresolved::Unresolved;
-use super::{TICK, Transport};
-use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
-use crate::wire::{
-    Address, {self},
-};
-use crate::{Cx, Dir, DropReason, Event, Message, MessageRun, Uuid};
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::MessageRun;
+use crate::Uuid;
+use crate::stack::net::NetOp;
+use crate::stack::net::OutFrame;
+use crate::stack::net::OutRun;
+use crate::stack::net::Route;
+use crate::wire::Address;
+use crate::wire::{self};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -103,7 +114,7 @@ impl Transport {
         let dropped = self.unresolved.queue(to, m, len, cx.now);
         self.count_unreachable(dropped, to, cx);
         if self.unresolved.ask(to, cx.now) {
-            cx.raise(Dir::Up, Event::WhoHas(to));
+            cx.raise(Dir::Up, DiscoveryEvent::WhoHas(to));
         }
         if cx.armed(TICK).is_none() {
             cx.arm(TICK, cx.now + Unresolved::ASK_EVERY);
@@ -130,7 +141,7 @@ impl Transport {
             if let Some(at) = self.address_of(m, cx) {
                 self.release(m, at, cx);
             } else if self.unresolved.ask(m, cx.now) {
-                cx.raise(Dir::Up, Event::WhoHas(m));
+                cx.raise(Dir::Up, DiscoveryEvent::WhoHas(m));
             }
         }
         if !self.unresolved.is_empty() {
@@ -185,7 +196,7 @@ impl Transport {
                     let now = cx.now;
                     cx.strangers().nowhere(*m, now);
                     if self.unresolved.ask_for_multicast(*m, cx.now) {
-                        cx.raise(Dir::Up, Event::WhoHas(*m));
+                        cx.raise(Dir::Up, DiscoveryEvent::WhoHas(*m));
                     }
                 }
             }

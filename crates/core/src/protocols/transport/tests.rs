@@ -1,13 +1,29 @@
 //! Tests of the transport alone: bottom layer of a stack with a probe on top.
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
 use super::*;
+use crate::AppEvent;
+use crate::Command;
+use crate::DropReason;
+use crate::Env;
+use crate::GroupChange;
+use crate::OpId;
+use crate::OpResult;
+use crate::Stack;
 use crate::stack::app;
-use crate::stack::net::{OutFrame, Route};
-use crate::testing::solo::{Probe, id, view};
-use crate::wire::{
-    Address, Body, Flags, Frame, FrameBody, Version, {self},
-};
-use crate::{AppEvent, Command, DropReason, Env, GroupChange, OpId, OpResult, Stack};
+use crate::stack::net::OutFrame;
+use crate::stack::net::Route;
+use crate::testing::solo::Probe;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Frame;
+use crate::wire::FrameBody;
+use crate::wire::Version;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -57,13 +73,13 @@ impl Bottom {
 
     fn learns(&mut self, member: u64) {
         self.knows(&[member]);
-        self.stack.inject_event(self.now, 1, Dir::Down, Event::AddressLearned(id(member)));
+        self.stack.inject_event(self.now, 1, Dir::Down, Event::Discovery(DiscoveryEvent::AddressLearned(id(member))));
     }
 
     fn install(&mut self, n: u64, members: &[u64]) {
         let v = view(n, members);
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
-        self.stack.inject_event(self.now, 1, Dir::Down, Event::View(v));
+        self.stack.inject_event(self.now, 1, Dir::Down, Event::Membership(MembershipEvent::View(v)));
     }
 
     fn send(&mut self, m: wire::Message) {
@@ -127,7 +143,7 @@ impl Bottom {
     /// How often each member was asked for.
     fn asked(&self, m: u64) -> usize {
         let events = self.events.lock().unwrap();
-        events.iter().filter(|(_, e)| matches!(e, Event::WhoHas(x) if *x == id(m))).count()
+        events.iter().filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::WhoHas(x)) if *x == id(m))).count()
     }
 
     fn dropped(&self, why: DropReason) -> u64 {

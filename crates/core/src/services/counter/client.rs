@@ -1,11 +1,25 @@
 //! The half of whoever asks: requests that are not answered, by number, each with a deadline.
 
+use super::CounterAction;
+use super::CounterCall;
+use super::CounterFailure;
+use super::DEADLINE;
+use super::MAX_NAME;
 use super::payload::message;
 use super::table::REMEMBERED;
-use super::{CounterAction, CounterCall, CounterFailure, DEADLINE, MAX_NAME};
+use crate::Cx;
+use crate::OpId;
+use crate::OpResult;
+use crate::PrimaryStatus;
+use crate::SendToken;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
 use crate::types::capabilities;
-use crate::wire::{CounterAsk, CounterOwner, CounterPayload, Encode};
-use crate::{Cx, OpId, OpResult, PrimaryStatus, SendToken, Time, Uuid, View};
+use crate::wire::CounterAsk;
+use crate::wire::CounterOwner;
+use crate::wire::CounterPayload;
+use crate::wire::Encode;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;

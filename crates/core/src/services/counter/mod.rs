@@ -20,15 +20,35 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use self::client::Asking;
-use self::payload::{OwnPayload, Step};
+use self::payload::OwnPayload;
+use self::payload::Step;
 use self::server::Serving;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::OpId;
+use crate::PrimaryStatus;
+use crate::Protocol;
+use crate::Query;
+use crate::Spec;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
 use crate::services::lock::LockPayload;
-use crate::wire::{CounterPayload, Decode, ProtId};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, OpId,
-    PrimaryStatus, Protocol, Query, Spec, TimerKey, Uuid, View,
-};
+use crate::wire::CounterPayload;
+use crate::wire::Decode;
+use crate::wire::ProtId;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -264,12 +284,12 @@ impl Protocol for Counter {
                 self.settle_own(cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Withdraw { op, .. }) if self.asking.withdraw(*op, cx) => {
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) if self.asking.withdraw(*op, cx) => {
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Closing | Event::Disconnect) => self.asking.close(cx),
-            (Dir::Up, Event::View(view)) => self.install(view, cx),
-            (Dir::Up, Event::Primary(primary_status)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => self.asking.close(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
+            (Dir::Up, Event::Membership(MembershipEvent::Primary(primary_status))) => {
                 if *primary_status == PrimaryStatus::No {
                     self.asking.outside(cx);
                 }
@@ -292,9 +312,9 @@ impl Protocol for Counter {
         self.settle_own(cx);
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::Offers(Facility::Counters) => Some(Answer::Held(true)),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::Offers(Facility::Counters, reply) => reply.send(true),
             _ => None,
         }
     }

@@ -2,14 +2,29 @@
 
 use super::CounterConfig;
 use super::client::not_found;
-use super::payload::{Copy, OwnPayload, Step, message};
-use super::table::{Change, Outcome, State};
+use super::payload::Copy;
+use super::payload::OwnPayload;
+use super::payload::Step;
+use super::payload::message;
+use super::table::Change;
+use super::table::Outcome;
+use super::table::State;
+use crate::Cx;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::wire::{Address, CounterAsk, CounterOwner, CounterPayload, Encode, NamedCounter};
-use crate::{Cx, Time, Uuid, View, ViewId};
-use alloc::collections::{BTreeMap, VecDeque};
+use crate::wire::Address;
+use crate::wire::CounterAsk;
+use crate::wire::CounterOwner;
+use crate::wire::CounterPayload;
+use crate::wire::Encode;
+use crate::wire::NamedCounter;
+use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

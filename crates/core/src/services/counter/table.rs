@@ -2,9 +2,15 @@
 //! and put together when the coordinator changes.
 
 use crate::Uuid;
-use crate::wire::{
-    CounterAsk, Decode, DecodeErrorKind, Decoded, Encode, NamedCounter, Reader, WriteExt, Writer,
-};
+use crate::wire::CounterAsk;
+use crate::wire::Decode;
+use crate::wire::DecodeErrorKind;
+use crate::wire::Decoded;
+use crate::wire::Encode;
+use crate::wire::NamedCounter;
+use crate::wire::Reader;
+use crate::wire::WriteExt;
+use crate::wire::Writer;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;

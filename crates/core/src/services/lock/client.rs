@@ -1,13 +1,30 @@
 //! The half of every member: what it has, what it waits for, and what it has lost.
 
-use super::payload::{Claim, ClaimState, LockPayload, Step};
+use super::DEADLINE;
+use super::LockCall;
+use super::LockFailure;
+use super::LockLoss;
+use super::LockName;
+use super::LockWait;
+use super::MAX_NAME;
+use super::Number;
+use super::TRUST;
+use super::payload::Claim;
+use super::payload::ClaimState;
+use super::payload::LockPayload;
+use super::payload::Step;
 use super::status::Asking;
-use super::{
-    DEADLINE, LockCall, LockFailure, LockLoss, LockName, LockWait, MAX_NAME, Number, TRUST,
-};
-use crate::{
-    AppEvent, Cx, Duration, OpId, OpResult, PrimaryStatus, SendToken, Time, Uuid, View, ViewId,
-};
+use crate::AppEvent;
+use crate::Cx;
+use crate::Duration;
+use crate::OpId;
+use crate::OpResult;
+use crate::PrimaryStatus;
+use crate::SendToken;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -22,15 +22,32 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use self::client::Holding;
 pub(super) use self::payload::LockPayload;
 use self::server::Keeping;
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::OpId;
+use crate::Protocol;
+use crate::Query;
+use crate::Spec;
+use crate::TimerKey;
+use crate::Uuid;
+use crate::View;
 use crate::types::capabilities;
-use crate::wire::{Decode, ProtId};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, OpId,
-    Protocol, Query, Spec, TimerKey, Uuid, View,
-};
+use crate::wire::Decode;
+use crate::wire::ProtId;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -295,14 +312,14 @@ impl Protocol for Lock {
                 self.settle_own(cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Withdraw { op, .. }) => {
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => {
                 let ours = self.holding.withdraw(*op, cx);
                 self.settle_own(cx);
                 return if ours { Flow::Stop } else { Flow::Pass };
             }
-            (Dir::Down, Event::Closing | Event::Disconnect) => self.holding.close(cx),
-            (Dir::Up, Event::View(view)) => self.install(view, cx),
-            (Dir::Up, Event::Primary(_)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => self.holding.close(cx),
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
+            (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
                 self.holding.primacy_changed(cx);
                 self.keeping.pump(cx);
                 self.settle_own(cx);
@@ -324,9 +341,9 @@ impl Protocol for Lock {
         self.settle_own(cx);
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::Offers(Facility::Locks) => Some(Answer::Held(true)),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::Offers(Facility::Locks, reply) => reply.send(true),
             _ => None,
         }
     }

@@ -1,9 +1,16 @@
 //! Who has a lock: the half of who asks. What the keeper answers was true when it answered; nothing
 //! is kept, and a question is put again until it is answered or its time is over.
 
+use super::LockFailure;
+use super::LockName;
+use super::LockStatus;
+use super::Number;
 use super::payload::Step;
-use super::{LockFailure, LockName, LockStatus, Number};
-use crate::{Cx, OpId, OpResult, SendToken, Time};
+use crate::Cx;
+use crate::OpId;
+use crate::OpResult;
+use crate::SendToken;
+use crate::Time;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

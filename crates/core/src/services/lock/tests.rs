@@ -1,12 +1,27 @@
 //! Locks at several members on a network without delay, with everything lost that a test names.
 
-use super::payload::{Claim, ClaimState, LockPayload, Step};
+use crate::MembershipEvent;
+use super::payload::Claim;
+use super::payload::ClaimState;
+use super::payload::LockPayload;
+use super::payload::Step;
 use super::*;
-use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::AppEvent;
+use crate::Command;
+use crate::GroupChange;
+use crate::OpResult;
+use crate::PrimaryClaim;
+use crate::PrimaryStatus;
+use crate::View;
+use crate::ViewId;
+use crate::protocols::admission::Admission;
+use crate::protocols::admission::AdmissionConfig;
 use crate::protocols::primary::Minority;
-use crate::testing::solo::{Solo, exchange, pass_time};
-use crate::wire::{Encode, Message};
-use crate::{AppEvent, Command, GroupChange, OpResult, PrimaryClaim, PrimaryStatus, View, ViewId};
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::pass_time;
+use crate::wire::Encode;
+use crate::wire::Message;
 use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -168,7 +183,7 @@ impl Locks {
         let claim =
             PrimaryClaim { primary_status, until, minority: Minority::Report, is_first: false };
         self.members[i].stack.inject_change(GroupChange::Primary(claim));
-        self.members[i].event_up(Event::Primary(primary_status));
+        self.members[i].event_up(Event::Membership(MembershipEvent::Primary(primary_status)));
         self.step();
     }
 

@@ -1,6 +1,9 @@
 //! Changes, and the calls that carry them.
 
-use crate::wire::{Method, MethodCall, Value, java_map};
+use crate::wire::Method;
+use crate::wire::MethodCall;
+use crate::wire::Value;
+use crate::wire::java_map;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;

@@ -4,9 +4,13 @@
 //! Where the last of these is delivered, which is the same place everywhere, each takes the [`Mark`] of its
 //! copy and says that. All have the same marks, and so make the same [`Choice`].
 
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::services::rpc::Invocation;
-use crate::wire::{Method, MethodCall, Value};
-use crate::{Uuid, View, ViewId};
+use crate::wire::Method;
+use crate::wire::MethodCall;
+use crate::wire::Value;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -21,9 +21,19 @@ mod replicator;
 #[cfg(test)]
 mod tests;
 
-pub use change::{Change, Unusable};
-pub use commit::{Commit, Next, Undone};
+pub use change::Change;
+pub use change::Unusable;
+pub use commit::Commit;
+pub use commit::Next;
+pub use commit::Undone;
 pub(crate) use comparison::is_comparison;
-pub use merging::{Part, surviving_part};
-pub use replica::{Carried, Difference, Lost, Replica, Unsuitable};
-pub use replicator::{Duty, Replicator, Standing};
+pub use merging::Part;
+pub use merging::surviving_part;
+pub use replica::Carried;
+pub use replica::Difference;
+pub use replica::Lost;
+pub use replica::Replica;
+pub use replica::Unsuitable;
+pub use replicator::Duty;
+pub use replicator::Replicator;
+pub use replicator::Standing;

@@ -1,7 +1,9 @@
 //! One member's copy.
 
-use super::{Change, Unusable};
-use crate::wire::{Value, java_map};
+use super::Change;
+use super::Unusable;
+use crate::wire::Value;
+use crate::wire::java_map;
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;

@@ -4,18 +4,41 @@
 //! that goes on, their answers wait: they may be wrong, and to the caller an answer means that the change is
 //! safe here.
 
-use super::comparison::{COMPARE, Choice, Mark, Word, Words};
-use super::{Change, Difference, Lost, Replica, Unsuitable, Unusable, surviving_part};
+use super::Change;
+use super::Difference;
+use super::Lost;
+use super::Replica;
+use super::Unsuitable;
+use super::Unusable;
+use super::comparison::COMPARE;
+use super::comparison::Choice;
+use super::comparison::Mark;
+use super::comparison::Word;
+use super::comparison::Words;
+use super::surviving_part;
+use crate::OpId;
+use crate::PrimaryStatus;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::plan::StackPlan;
-use crate::services::rpc::{
-    Call, CallAnswer, Failure, Invocation, MAX_RUNNING, Reply, Requested, Wait,
-};
+use crate::services::rpc::Call;
+use crate::services::rpc::CallAnswer;
+use crate::services::rpc::Failure;
+use crate::services::rpc::Invocation;
+use crate::services::rpc::MAX_RUNNING;
+use crate::services::rpc::Reply;
+use crate::services::rpc::Requested;
+use crate::services::rpc::Wait;
 use crate::types::capabilities;
-use crate::wire::{Flags, Method, MethodCall, Value};
-use crate::{OpId, PrimaryStatus, Uuid, View, ViewId};
+use crate::wire::Flags;
+use crate::wire::Method;
+use crate::wire::MethodCall;
+use crate::wire::Value;
 use alloc::collections::VecDeque;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;

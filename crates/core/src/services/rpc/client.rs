@@ -5,21 +5,38 @@
 //! when its mode has the values it asks for, at its deadline, or when the channel is closed; what
 //! comes later is dropped and counted.
 
-use super::forms::{
-    Form, {self},
-};
-use super::{
-    Call, CallAnswer, CallOutcome, Filter, Invocation, MAX_CALLS, MemberResponse, Status,
-    Unreachable, Wait,
-};
+use super::Call;
+use super::CallAnswer;
+use super::CallOutcome;
+use super::Filter;
+use super::Invocation;
+use super::MAX_CALLS;
+use super::MemberResponse;
+use super::Status;
+use super::Unreachable;
+use super::Wait;
+use super::forms::Form;
+use super::forms::{self};
+use crate::Cx;
+use crate::Message;
+use crate::OpId;
+use crate::SendRefusal;
+use crate::SendToken;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
-use crate::wire::{
-    Address, Body, Flags, Header, Hints, ProtId, {self},
-};
-use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, View, ViewId};
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::header::CorrelatorHeader;
+use crate::wire::header::CorrelatorKind;
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

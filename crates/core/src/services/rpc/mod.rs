@@ -16,8 +16,12 @@ pub(crate) mod server;
 #[cfg(test)]
 mod tests;
 
-use crate::wire::{Flags, MethodCall, Value};
-use crate::{OpId, Time, Uuid};
+use crate::OpId;
+use crate::Time;
+use crate::Uuid;
+use crate::wire::Flags;
+use crate::wire::MethodCall;
+use crate::wire::Value;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -4,19 +4,32 @@
 //! once. Too many at a time are refused with an answer that says so, which is what bounds the memory
 //! they take.
 
+use super::CallAnswer;
+use super::Failure;
+use super::Invocation;
+use super::MAX_RUNNING;
+use super::MAX_RUNNING_BYTES;
+use super::Reply;
+use super::Requested;
 use super::client::correlator;
-use super::forms::{
-    Form, {self},
-};
+use super::forms::Form;
+use super::forms::{self};
 use super::seen::Seen;
-use super::{CallAnswer, Failure, Invocation, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested};
+use crate::AppEvent;
+use crate::Cx;
+use crate::Message;
+use crate::Time;
+use crate::Uuid;
+use crate::View;
 use crate::stack::size;
 use crate::types::capabilities;
-use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
-use crate::wire::{
-    Body, Flags, Hints, ProtId, {self},
-};
-use crate::{AppEvent, Cx, Message, Time, Uuid, View};
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Hints;
+use crate::wire::ProtId;
+use crate::wire::header::CorrelatorHeader;
+use crate::wire::header::CorrelatorKind;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;

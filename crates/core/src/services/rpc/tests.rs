@@ -2,16 +2,25 @@
 
 use super::client::correlator;
 use super::*;
-use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::testing::cluster::{Cluster, tagged};
+use crate::Command;
+use crate::OpResult;
+use crate::Rng;
+use crate::SendRefusal;
+use crate::View;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::testing::cluster::Cluster;
+use crate::testing::cluster::tagged;
 use crate::testing::solo::id;
 use crate::types::attributes::ByteSize;
 use crate::types::time::Time;
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::Method;
+use crate::wire::Object;
+use crate::wire::ProtId;
 use crate::wire::header::CorrelatorKind;
-use crate::wire::{
-    Body, Header, Method, Object, ProtId, {self},
-};
-use crate::{Command, OpResult, Rng, SendRefusal, View};
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::vec;
 use core::time::Duration;
@@ -496,9 +505,8 @@ fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
 
 #[test]
 fn what_a_member_of_jgroups_answers_is_a_value_or_an_exception() {
-    use wire::throwable::{
-        JavaException, {self},
-    };
+    use wire::throwable::JavaException;
+    use wire::throwable::{self};
     let mut c = cluster_of(vec![tagged(1), id(3)]);
     let wrapped = |exception, text| {
         let mut buffer = Vec::new();

@@ -7,13 +7,26 @@ mod order;
 mod passing;
 mod turns;
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use super::*;
-use crate::stack::protocol::{Cx, Flow, Spec, Traffic};
-use crate::testing::solo::{id, view};
-use crate::wire::{
-    Body, Header, ProtId, {self},
-};
-use crate::{Batch, Consumed, Message, OpId, OpResult, SendRefusal, TimerKey};
+use crate::Batch;
+use crate::Consumed;
+use crate::Message;
+use crate::OpId;
+use crate::OpResult;
+use crate::SendRefusal;
+use crate::TimerKey;
+use crate::stack::protocol::Cx;
+use crate::stack::protocol::Flow;
+use crate::stack::protocol::Spec;
+use crate::stack::protocol::Traffic;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::{self};
 use alloc::string::String;
 use core::time::Duration;
 use std::format;
@@ -58,10 +71,10 @@ impl Call<'_> {
 
 fn event_name(ev: &Event) -> &'static str {
     match ev {
-        Event::Connect => "connect",
-        Event::View(_) => "view",
-        Event::Writable => "room again",
-        Event::AnnounceView => "announce",
+        Event::Membership(MembershipEvent::Connect) => "connect",
+        Event::Membership(MembershipEvent::View(_)) => "view",
+        Event::Flow(FlowEvent::Writable) => "room again",
+        Event::Membership(MembershipEvent::AnnounceView) => "announce",
         _ => "other",
     }
 }

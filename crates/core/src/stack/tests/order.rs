@@ -1,5 +1,7 @@
 //! In which order things happen.
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use super::*;
 
 #[test]
@@ -44,7 +46,7 @@ fn a_message_is_not_overtaken_while_a_layer_below_emits_something() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Down(_) = call {
-                cx.raise(Dir::Up, Event::Writable);
+                cx.raise(Dir::Up, FlowEvent::Writable);
             }
             Flow::Pass
         })
@@ -71,7 +73,7 @@ fn batches_and_events_going_up_keep_the_order_in_which_they_were_emitted() {
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Timer(_) = call {
                 cx.deliver_up(batch(1));
-                cx.raise(Dir::Up, Event::Writable);
+                cx.raise(Dir::Up, FlowEvent::Writable);
                 cx.deliver_up(batch(2));
             } else if let Call::Start = call {
                 cx.arm(TimerKey(1), at(1));
@@ -80,7 +82,7 @@ fn batches_and_events_going_up_keep_the_order_in_which_they_were_emitted() {
         })
         .layer("2", EVERYTHING, |call, cx| {
             if let Call::Up(_) = call {
-                cx.raise(Dir::Up, Event::AnnounceView);
+                cx.raise(Dir::Up, MembershipEvent::AnnounceView);
             }
             Flow::Pass
         })
@@ -136,14 +138,14 @@ fn copies_of_what_is_sent_in_a_row_come_back_when_all_have_left_and_those_of_a_c
 fn a_layer_is_not_entered_while_it_is_running() {
     let mut run = Builder::default()
         .layer("0", EVERYTHING, |call, cx| {
-            if let Call::Event(Dir::Down, Event::Writable) = call {
-                cx.raise(Dir::Up, Event::AnnounceView);
+            if let Call::Event(Dir::Down, Event::Flow(FlowEvent::Writable)) = call {
+                cx.raise(Dir::Up, MembershipEvent::AnnounceView);
             }
             Flow::Pass
         })
         .layer("1", EVERYTHING, |call, cx| {
             if let Call::Timer(_) = call {
-                cx.raise(Dir::Down, Event::Writable);
+                cx.raise(Dir::Down, FlowEvent::Writable);
             } else if let Call::Start = call {
                 cx.arm(TimerKey(1), at(1));
             }

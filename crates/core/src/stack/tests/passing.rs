@@ -1,20 +1,22 @@
 //! Who is entered, and what passing and stopping mean.
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
 use super::*;
 
 #[test]
 fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {
     let mut run = Builder::new()
         .layer("1", EVERYTHING, |call, cx| match call {
-            Call::Event(Dir::Up, Event::Writable) => {
-                cx.raise(Dir::Up, Event::AnnounceView);
+            Call::Event(Dir::Up, Event::Flow(FlowEvent::Writable)) => {
+                cx.raise(Dir::Up, MembershipEvent::AnnounceView);
                 Flow::Stop
             }
             _ => Flow::Pass,
         })
         .passive("2")
         .start();
-    run.event(0, Dir::Up, Event::Writable);
+    run.event(0, Dir::Up, Event::Flow(FlowEvent::Writable));
     assert_eq!(run.calls(), ["0 Up room again", "1 Up room again", "2 Up announce"]);
 }
 
@@ -64,7 +66,7 @@ fn an_emptied_batch_goes_no_further() {
         .passive("2")
         .start();
     run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
-    run.event(0, Dir::Down, Event::Writable);
+    run.event(0, Dir::Down, Event::Flow(FlowEvent::Writable));
     assert_eq!(run.calls(), ["0 up 1", "1 up 1"]);
     assert!(run.stack.poll_app().is_none());
 }
@@ -73,7 +75,7 @@ fn an_emptied_batch_goes_no_further() {
 fn what_passes_the_top_is_told_to_the_application_in_order() {
     let mut run = Builder::new().passive("1").start();
     run.stack.inner.loopback.push_back((0, Loopback::Batch(batch(1))));
-    run.event(0, Dir::Up, Event::View(view(1, &[1])));
+    run.event(0, Dir::Up, Event::Membership(MembershipEvent::View(view(1, &[1]))));
     let told: Vec<AppEvent> = core::iter::from_fn(|| run.stack.poll_app()).collect();
     assert!(matches!(&told[..], [AppEvent::View(_), AppEvent::Deliver(_)]), "{told:?}");
 }
@@ -88,7 +90,7 @@ fn layers_are_passed_by_for_what_they_do_not_want() {
         .passive("4")
         .start();
     run.send(1);
-    run.event(0, Dir::Up, Event::Writable);
+    run.event(0, Dir::Up, Event::Flow(FlowEvent::Writable));
     let expected =
         ["3 down 1", "0 down 1", "0 Up room again", "3 Up room again", "4 Up room again"];
     assert_eq!(run.calls(), expected);
@@ -102,7 +104,7 @@ fn a_layer_is_entered_for_messages_with_its_header() {
         .start();
     let m = numbered(1).wire.with_header(ProtId::GMS, Header::Heartbeat);
     run.stack.inner.loopback.push_back((1, Loopback::Batch(Batch::of(id(2), m.into()))));
-    run.event(0, Dir::Down, Event::Writable);
+    run.event(0, Dir::Down, Event::Flow(FlowEvent::Writable));
     assert_eq!(run.calls(), ["1 up 1"]);
 }
 

@@ -1,5 +1,6 @@
 //! Tokens, timers, the group, starting and stopping.
 
+use crate::MembershipEvent;
 use super::*;
 
 #[test]
@@ -115,7 +116,7 @@ fn a_change_of_the_group_is_seen_by_the_next_layer_but_not_in_the_same_call() {
     let below = note.clone();
     let mut run = Builder::new()
         .layer("1", EVERYTHING, move |call, cx| {
-            if let Call::Event(Dir::Down, Event::View(_)) = call {
+            if let Call::Event(Dir::Down, Event::Membership(MembershipEvent::View(_))) = call {
                 below("below", cx);
             }
             Flow::Pass
@@ -127,7 +128,7 @@ fn a_change_of_the_group_is_seen_by_the_next_layer_but_not_in_the_same_call() {
                     let v = view(1, &[1, 2]);
                     cx.change(GroupChange::View(Some(Arc::clone(&v))));
                     note("writer", cx);
-                    cx.raise(Dir::Down, Event::View(v));
+                    cx.raise(Dir::Down, MembershipEvent::View(v));
                 }
                 _ => {}
             }

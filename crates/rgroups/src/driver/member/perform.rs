@@ -1,13 +1,18 @@
 //! What a driver is asked to do, done.
 
-use super::{Member, Phase, report};
+use super::Member;
+use super::Phase;
+use super::report;
 use crate::channel::LEAVE_TIMEOUT;
-use crate::command_queue::{QueueId, Request};
+use crate::command_queue::QueueId;
+use crate::command_queue::Request;
 use crate::net::faults::Faults;
 use crate::shared::Ended;
+use rgroups_core::Command;
+use rgroups_core::Time;
 use rgroups_core::protocols::admission::LONGEST_LINGER;
-use rgroups_core::services::lock::{LockCall, LockWait};
-use rgroups_core::{Command, Time};
+use rgroups_core::services::lock::LockCall;
+use rgroups_core::services::lock::LockWait;
 
 impl Member {
     pub(super) fn submit_sends(&mut self, now: Time) {

@@ -1,9 +1,12 @@
 //! One rule for an address.
 
-use super::interfaces::{NetInterface, Scope};
-use super::{IpVersion, Place};
+use super::IpVersion;
+use super::Place;
+use super::interfaces::NetInterface;
+use super::interfaces::Scope;
 use regex_lite::Regex;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
+use std::net::ToSocketAddrs;
 
 /// What an address must be.
 #[derive(Debug)]

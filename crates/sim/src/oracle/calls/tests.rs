@@ -2,8 +2,10 @@
 
 use super::super::made::*;
 use super::*;
-use crate::cluster::{call_of, value};
-use rgroups_core::services::rpc::{CallOutcome, Unreachable};
+use crate::cluster::call_of;
+use crate::cluster::value;
+use rgroups_core::services::rpc::CallOutcome;
+use rgroups_core::services::rpc::Unreachable;
 use std::sync::Arc;
 
 const WITHIN: Duration = Duration::from_secs(2);

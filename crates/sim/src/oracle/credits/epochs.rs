@@ -1,13 +1,20 @@
 //! E5: what views do to accounts. Both ends of a new one begin with the maximum, and whoever waits
 //! for a member that is gone waits no longer.
 
-use super::super::{Violation, tally};
+use super::super::Violation;
+use super::super::tally;
 use super::ledger::begins;
-use super::meter::{Meter, cost_between};
+use super::meter::Meter;
+use super::meter::cost_between;
 use crate::connections::Incarnation;
-use crate::history::{EventKind, History, MessageId};
-use rgroups_core::stack::event::CreditAccount;
-use rgroups_core::{Duration, Pool, Uuid, View};
+use crate::history::EventKind;
+use crate::history::History;
+use crate::history::MessageId;
+use rgroups_core::Duration;
+use rgroups_core::Pool;
+use rgroups_core::Uuid;
+use rgroups_core::View;
+use rgroups_core::stack::query::CreditAccount;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;

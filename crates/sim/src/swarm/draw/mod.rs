@@ -5,15 +5,23 @@ mod cascades;
 mod shared;
 mod variety;
 
+use super::Profile;
+use super::Task;
+use super::node_name;
 use super::plan::Tuning;
-use super::{Profile, Task, node_name};
-use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
+use crate::cluster::Appetite;
+use crate::cluster::Errand;
+use crate::cluster::Outcall;
+use crate::cluster::Outgoing;
+use crate::cluster::Provision;
 use crate::network::Link;
+use rgroups_core::Duration;
+use rgroups_core::Rng;
+use rgroups_core::SyncLevel;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
 use rgroups_core::stack::app::AckOptions;
-use rgroups_core::{Duration, Rng, SyncLevel};
 
 /// A whole run, ready to be executed.
 #[derive(Clone, Debug)]

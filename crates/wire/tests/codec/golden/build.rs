@@ -1,23 +1,55 @@
 //! Values built from the fields of a vector alone, and their encodings.
 
-use bytes::{Bytes, BytesMut};
-use rgroups_wire::address_codec::{encode_addr, encode_nullable_addrs};
+use bytes::Bytes;
+use bytes::BytesMut;
+use rgroups_wire::Address;
+use rgroups_wire::CounterAsk;
+use rgroups_wire::CounterOwner;
+use rgroups_wire::CounterPayload;
+use rgroups_wire::DeltaView;
+use rgroups_wire::DigestKind;
+use rgroups_wire::Encode;
+use rgroups_wire::JoinRsp;
+use rgroups_wire::MergeId;
+use rgroups_wire::NamedCounter;
+use rgroups_wire::Object;
+use rgroups_wire::PingData;
+use rgroups_wire::SeqnoList;
+use rgroups_wire::SeqnoPair;
+use rgroups_wire::Value;
+use rgroups_wire::Version;
+use rgroups_wire::ViewDigest;
+use rgroups_wire::ViewKind;
+use rgroups_wire::WriteExt;
+use rgroups_wire::Writer;
+use rgroups_wire::address_codec::encode_addr;
+use rgroups_wire::address_codec::encode_nullable_addrs;
 use rgroups_wire::exception::Exception;
-use rgroups_wire::header::{FdSock2Header, FdSock2Kind};
-use rgroups_wire::tcp::{FdSock2Frame, Handshake, encode_graceful_close};
-use rgroups_wire::{
-    Address, CounterAsk, CounterOwner, CounterPayload, DeltaView, DigestKind, Encode, JoinRsp,
-    MergeId, NamedCounter, Object, PingData, SeqnoList, SeqnoPair, Value, Version, ViewDigest,
-    ViewKind, WriteExt, Writer,
-};
+use rgroups_wire::header::FdSock2Header;
+use rgroups_wire::header::FdSock2Kind;
+use rgroups_wire::tcp::FdSock2Frame;
+use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::encode_graceful_close;
 use serde_json::Value as Json;
 use std::fmt::Debug;
 
-use crate::common::{Vector, encode_header, encode_view_opt};
-use crate::golden::parse::{
-    addr, bytes, digest, flag, int, ip_addr, member, members, ref_digest, text, view, view_id,
-};
-use crate::golden::{headers, messages};
+use crate::common::Vector;
+use crate::common::encode_header;
+use crate::common::encode_view_opt;
+use crate::golden::headers;
+use crate::golden::messages;
+use crate::golden::parse::addr;
+use crate::golden::parse::bytes;
+use crate::golden::parse::digest;
+use crate::golden::parse::flag;
+use crate::golden::parse::int;
+use crate::golden::parse::ip_addr;
+use crate::golden::parse::member;
+use crate::golden::parse::members;
+use crate::golden::parse::ref_digest;
+use crate::golden::parse::text;
+use crate::golden::parse::view;
+use crate::golden::parse::view_id;
 
 /// A value that was built.
 pub(crate) struct Built {

@@ -1,12 +1,22 @@
 //! What the fields of packets and messages say, compared with what was decoded.
 
-use rgroups_wire::{
-    Body, Decode, Encode, Frame, FrameBody, Header, Message, PingData, Reader, mping,
-};
+use rgroups_wire::Body;
+use rgroups_wire::Decode;
+use rgroups_wire::Encode;
+use rgroups_wire::Frame;
+use rgroups_wire::FrameBody;
+use rgroups_wire::Header;
+use rgroups_wire::Message;
+use rgroups_wire::PingData;
+use rgroups_wire::Reader;
+use rgroups_wire::mping;
 use serde_json::Value as Json;
 
-use crate::common::{Vector, hex};
-use crate::golden::parse::{addr, int, text};
+use crate::common::Vector;
+use crate::common::hex;
+use crate::golden::parse::addr;
+use crate::golden::parse::int;
+use crate::golden::parse::text;
 
 type Outcome = Result<(), String>;
 

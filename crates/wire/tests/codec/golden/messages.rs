@@ -1,12 +1,22 @@
 //! Messages built from the fields of a vector.
 
 use bytes::Bytes;
-use rgroups_wire::{
-    Address, Body, Flags, Header, Headers, Message, Object, ProtId, Uuid, Value, ViewId,
-};
+use rgroups_wire::Address;
+use rgroups_wire::Body;
+use rgroups_wire::Flags;
+use rgroups_wire::Header;
+use rgroups_wire::Headers;
+use rgroups_wire::Message;
+use rgroups_wire::Object;
+use rgroups_wire::ProtId;
+use rgroups_wire::Uuid;
+use rgroups_wire::Value;
+use rgroups_wire::ViewId;
 use serde_json::Value as Json;
 
-use crate::golden::parse::{addr, bytes, int};
+use crate::golden::parse::addr;
+use crate::golden::parse::bytes;
+use crate::golden::parse::int;
 
 /// The message that the fields describe; `None` if they leave something open, as they do for every
 /// header with a body.

@@ -11,7 +11,10 @@ mod headers;
 mod messages;
 mod parse;
 
-use common::{Vector, hex, recode, vectors};
+use common::Vector;
+use common::hex;
+use common::recode;
+use common::vectors;
 
 /// What became of one vector.
 #[derive(Default)]

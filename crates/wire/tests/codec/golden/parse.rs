@@ -1,8 +1,18 @@
 //! Field values of the vectors as values of this crate.
 
 use bytes::Bytes;
-use rgroups_wire::address::{ExtendedUuid, FlagsUuid, SiteMaster, SiteUuid};
-use rgroups_wire::{Address, Digest, IpAddress, RefDigest, SeqnoPair, Uuid, View, ViewId};
+use rgroups_wire::Address;
+use rgroups_wire::Digest;
+use rgroups_wire::IpAddress;
+use rgroups_wire::RefDigest;
+use rgroups_wire::SeqnoPair;
+use rgroups_wire::Uuid;
+use rgroups_wire::View;
+use rgroups_wire::ViewId;
+use rgroups_wire::address::ExtendedUuid;
+use rgroups_wire::address::FlagsUuid;
+use rgroups_wire::address::SiteMaster;
+use rgroups_wire::address::SiteUuid;
 use serde_json::Value as Json;
 
 use crate::common::unhex;

@@ -2,13 +2,20 @@
 
 mod vectors;
 
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
 use super::*;
-use crate::testing::solo::{Solo, exchange, id, view};
-use crate::wire::{
-    Body, Flags, IpAddress, {self},
-};
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::IpAddress;
+use crate::wire::{self};
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 
 fn ping() -> Discovery {
     Discovery::new(PingConfig::default())
@@ -62,14 +69,14 @@ fn request(of: PingData, initial: bool) -> wire::Message {
 }
 
 fn join(s: &mut Solo) {
-    s.event_down(Event::FindMembers { purpose: Purpose::Join, wanted: None });
+    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None }));
 }
 
 /// The reports that reached the layers above, oldest first.
 fn found(s: &Solo) -> Vec<(Purpose, Vec<Uuid>)> {
     let events = s.above.lock().unwrap();
     let reports = events.iter().filter_map(|(_, e)| match e {
-        Event::Found { purpose, members } => {
+        Event::Discovery(DiscoveryEvent::Found { purpose, members }) => {
             Some((*purpose, members.iter().map(|f| f.member).collect()))
         }
         _ => None,
@@ -215,7 +222,7 @@ fn a_member_that_asks_for_addresses_is_not_taken_for_a_joiner() {
 #[test]
 fn for_other_purposes_each_answer_is_reported_at_once() {
     let mut s = member(1, ping());
-    s.event_down(Event::FindMembers { purpose: Purpose::Merge, wanted: None });
+    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None }));
     assert!(!sent(&mut s)[0].0.initial);
     s.arrive(2, answer(data(2, true, true)));
     s.arrive(3, answer(data(3, true, false)));
@@ -235,7 +242,7 @@ fn answers_state_the_role_in_the_installed_view() {
     assert_eq!(ask(&mut s), (false, false));
     s.install(view(1, &[1, 2]));
     assert_eq!(ask(&mut s), (false, false));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     assert_eq!(ask(&mut s), (true, true));
     s.install(view(2, &[2, 1]));
     assert_eq!(ask(&mut s), (true, false));
@@ -244,7 +251,7 @@ fn answers_state_the_role_in_the_installed_view() {
 #[test]
 fn a_leaving_member_ignores_discovery() {
     let mut s = member(1, ping());
-    s.event_down(Event::Disconnect);
+    s.event_down(Event::Membership(MembershipEvent::Disconnect));
     s.arrive(5, request(data(5, false, false), true));
     assert_eq!(sent(&mut s).len(), 0);
     assert_eq!(s.stack.group().addresses.physical(id(5)), None);
@@ -293,7 +300,7 @@ fn names_and_addresses_are_learned_and_the_transport_is_told() {
     assert_eq!(book.physical(id(2)), Some(at(2)));
     assert_eq!(book.name(id(2)).map(|n| String::from(&**n)), Some("M2".into()));
     let told = |(dir, e): &(Dir, Event)| {
-        *dir == Dir::Down && matches!(e, Event::AddressLearned(m) if *m == id(2))
+        *dir == Dir::Down && matches!(e, Event::Discovery(DiscoveryEvent::AddressLearned(m)) if *m == id(2))
     };
     assert!(s.below.lock().unwrap().iter().any(told));
 }
@@ -324,15 +331,15 @@ fn nonsense_is_counted() {
 #[test]
 fn an_unknown_member_is_asked_for_by_name() {
     let mut s = member(1, ping());
-    s.event_up(Event::WhoHas(id(7)));
-    s.event_up(Event::WhoHas(id(8)));
+    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
+    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(8))));
     s.run(ms(0));
     let requests = sent(&mut s);
     assert_eq!(requests.len(), 1);
     let (h, list, dest) = &requests[0];
     assert_eq!((h.kind, h.initial, dest), (PingKind::Request, false, &None));
     assert_eq!(list[0].wanted, Some([id(7).into(), id(8).into()].into()));
-    s.event_up(Event::WhoHas(id(7)));
+    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
     s.run(ms(1_999));
     assert_eq!(sent(&mut s).len(), 0);
 }
@@ -341,7 +348,7 @@ fn an_unknown_member_is_asked_for_by_name() {
 fn a_limit_of_no_member_per_request_does_not_keep_the_timer_busy() {
     let config = PingConfig { max_members_in_discovery_request: 0, ..PingConfig::default() };
     let mut s = member(1, Discovery::new(config));
-    s.event_up(Event::WhoHas(id(7)));
+    s.event_up(Event::Discovery(DiscoveryEvent::WhoHas(id(7))));
     for _ in 0..3 {
         s.stack.advance(s.now, false);
     }
@@ -397,7 +404,7 @@ fn over_tcp_the_coordinator_tells_old_and_new_members_of_each_other() {
         let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
         s.arrive(m, message(wire::ProtId::TCPPING, header, &[data(m, false, false)]));
     }
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s.install(view(1, &[1, 2]));
     let _ = s.sent();
     s.install(view(2, &[1, 2, 3]));
@@ -415,7 +422,7 @@ fn over_tcp_the_coordinator_answers_for_a_member_that_the_request_cannot_reach()
     let mut s = member(1, tcpping(TcpPingConfig::default()));
     let header = PingHeader { kind: PingKind::Response, cluster: None, initial: false };
     s.arrive(2, message(wire::ProtId::TCPPING, header, &[data(2, false, false)]));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s.install(view(1, &[1, 2]));
     let _ = s.sent();
     let cluster = Some("test".to_string());
@@ -450,7 +457,7 @@ fn two_joiners_find_each_other() {
 fn a_joiner_finds_the_coordinator_although_its_first_request_is_lost() {
     let mut both = [member(1, ping()), member(2, ping())];
     both[0].install(view(1, &[1]));
-    both[0].event_down(Event::BecomeServer);
+    both[0].event_down(Event::Membership(MembershipEvent::BecomeServer));
     join(&mut both[1]);
     exchange(&mut both, |from, _, _| from == id(2));
     both[1].run(ms(500));
@@ -468,7 +475,7 @@ fn asks(ports: &[u16]) -> Solo {
 
 fn nobody_at(s: &mut Solo, ports: &[u16]) {
     for at in hosts(ports) {
-        s.event_up(Event::ConnectionRefused(Some(at)));
+        s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(Some(at))));
     }
 }
 
@@ -515,6 +522,6 @@ fn who_asks_nobody_does_not_wait() {
 fn the_first_on_a_hub_does_not_wait() {
     let mut s = member(1, Discovery::new(LocalPingConfig::default()));
     join(&mut s);
-    s.event_up(Event::ConnectionRefused(None));
+    s.event_up(Event::Discovery(DiscoveryEvent::ConnectionRefused(None)));
     assert_eq!(found(&s), [(Purpose::Join, [].into())]);
 }

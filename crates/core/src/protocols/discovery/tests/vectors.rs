@@ -2,11 +2,23 @@
 //! `dgram_ping_req`, `dgram_ping_rsp` and `dgram_tcpping_req`, and the request of the capture
 //! `tcp3-join-leave` as a stream.
 
-use crate::node::{Bound, LinkConfig, Node, NodeEnv, RawEvent, RawOp};
+use crate::DiscoveryEvent;
+use crate::MembershipEvent;
+use crate::Command;
+use crate::GroupChange;
+use crate::node::Bound;
+use crate::node::LinkConfig;
+use crate::node::Node;
+use crate::node::NodeEnv;
+use crate::node::RawEvent;
+use crate::node::RawOp;
 use crate::protocols::discovery::*;
-use crate::protocols::transport::{TcpConfig, Transport, TransportConfig, UdpConfig};
+use crate::protocols::transport::TcpConfig;
+use crate::protocols::transport::Transport;
+use crate::protocols::transport::TransportConfig;
+use crate::protocols::transport::UdpConfig;
 use crate::testing::solo::Probe;
-use crate::{Command, GroupChange, wire};
+use crate::wire;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -70,8 +82,8 @@ impl Protocol for Joiner {
     }
 
     fn on_event(&mut self, _dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
-        if let Event::Connect = ev {
-            cx.raise(Dir::Down, Event::FindMembers { purpose: Purpose::Join, wanted: None });
+        if let Event::Membership(MembershipEvent::Connect) = ev {
+            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None });
         }
         Flow::Pass
     }
@@ -171,7 +183,7 @@ fn the_answer_of_a_coordinator_is_that_of_jgroups() {
     let view = Arc::new(View::new(0, A, [A]));
     let stack = a.stack_mut();
     stack.inject_change(GroupChange::View(Some(view)));
-    stack.inject_event(Time::ZERO, 2, Dir::Down, Event::BecomeServer);
+    stack.inject_event(Time::ZERO, 2, Dir::Down, Event::Membership(MembershipEvent::BecomeServer));
     let from = ([127, 0, 0, 1], 7801).into();
     a.receive(Time::ZERO, RawEvent::Datagram { from, bytes: bytes(PING_REQ) });
     a.end_turn(Time::ZERO);
@@ -202,7 +214,7 @@ fn the_answer_of_jgroups_ends_the_search() {
         physical: Some(from),
     };
     let told = |(_, ev): &(Dir, Event)| match ev {
-        Event::Found { purpose: Purpose::Join, members } => *members == [found.clone()],
+        Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }) => *members == [found.clone()],
         _ => false,
     };
     assert!(events.lock().unwrap().iter().any(told));
@@ -274,7 +286,7 @@ fn when_all_hosts_refuse_a_member_over_streams_does_not_wait() {
     let config = TcpConfig::default();
     let mut b = node_with((B, "B", 7801), b"cluster", config, hosts, Arc::clone(&events));
     let ended = || {
-        let is = |(_, ev): &(Dir, Event)| matches!(ev, Event::Found { .. });
+        let is = |(_, ev): &(Dir, Event)| matches!(ev, Event::Discovery(DiscoveryEvent::Found { .. }));
         events.lock().unwrap().iter().any(is)
     };
     // The hosts, and the same ports on the own host.

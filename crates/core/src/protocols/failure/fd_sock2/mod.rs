@@ -20,21 +20,50 @@ mod tests;
 
 pub use search::monitor_port;
 
+use crate::DiscoveryEvent;
+use crate::FailureEvent;
+use crate::MembershipEvent;
 use super::report_suspects;
-use crate::stack::net::{ConnId, NetEvent, NetOp};
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
-use crate::wire::header::{FdSock2Header, FdSock2Kind};
-use crate::wire::{Address, Body, Header, Message as WireMessage, ProtId};
-use crate::{
-    Answer, Batch, Cx, Dir, DropReason, Event, Evidence, Flow, Group, Purpose, Query, Suspicion,
-    Time, TimerKey, Trace, Uuid, attributes,
-};
+use crate::Replied;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Evidence;
+use crate::Flow;
+use crate::Group;
+use crate::Purpose;
+use crate::Query;
+use crate::Suspicion;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::attributes;
+use crate::stack::net::ConnId;
+use crate::stack::net::NetEvent;
+use crate::stack::net::NetOp;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::Message as WireMessage;
+use crate::wire::ProtId;
+use crate::wire::header::FdSock2Header;
+use crate::wire::header::FdSock2Kind;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-use search::{Found, Search, Step};
+use search::Found;
+use search::Search;
+use search::Step;
 
 attributes! {
     /// Failure detection by connections in a ring (JGroups `FD_SOCK2`).
@@ -181,7 +210,7 @@ impl FdSock2 {
             // No suspicion: nothing is known. Whoever knows the address is asked.
             self.wait(neighbour, ADDRESS_WAIT, cx);
             let wanted = Some([neighbour].into());
-            cx.raise(Dir::Down, Event::FindMembers { purpose: Purpose::Addresses, wanted });
+            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted });
         }
     }
 
@@ -252,7 +281,7 @@ impl FdSock2 {
                 cx.trace(|| Trace::MonitorUnreachable { member });
                 self.wait(search.member, self.config.suspect_msg_interval, cx);
             }
-            (Found::Verify, true) => cx.raise(Dir::Up, Event::Refuses(search.member)),
+            (Found::Verify, true) => cx.raise(Dir::Up, FailureEvent::Refuses(search.member)),
             (Found::Verify | Found::Inert, false) => {}
         }
     }
@@ -480,17 +509,17 @@ impl Protocol for FdSock2 {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::Connect) => self.leaving = false,
-            (Dir::Down, Event::Disconnect) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.leaving = false,
+            (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => {
                 self.leaving = true;
                 self.look_right(cx);
             }
-            (Dir::Down, Event::View(_)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(_))) => {
                 self.on_view(cx);
                 self.pass_up(cx);
             }
-            (Dir::Down, Event::Leaves(_)) => self.pass_up(cx),
-            (Dir::Down, Event::Verify(list)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Leaves(_))) => self.pass_up(cx),
+            (Dir::Down, Event::Failure(FailureEvent::Verify(list))) => {
                 // They are being verified above: is anybody there?
                 for m in list {
                     let known =
@@ -501,10 +530,10 @@ impl Protocol for FdSock2 {
                 }
             }
             // Only where the coordinator is a JGroups member: it is told in the words that it knows.
-            (Dir::Down, Event::Exclude(list)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::Exclude(list))) => {
                 multicast(FdSock2Kind::Suspect, list.iter().copied(), cx);
             }
-            (Dir::Down, Event::Unsuspect(list)) => {
+            (Dir::Down, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 let cleared = self.clear(list.iter().copied(), cx);
                 if !cleared.is_empty() {
                     multicast(FdSock2Kind::Unsuspect, cleared.into_iter(), cx);
@@ -560,9 +589,9 @@ impl Protocol for FdSock2 {
         }
     }
 
-    fn answer(&self, q: &Query, _group: &Group) -> Option<Answer> {
-        match q {
-            Query::Suspects => Some(Answer::Suspicions(self.suspects.values().copied().collect())),
+    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
+        match query {
+            Query::Suspects(reply) => reply.send(self.suspects.values().copied().collect()),
             _ => None,
         }
     }

@@ -1,11 +1,19 @@
 //! FD_SOCK2 over real edges and a network with delays; and alone, for what it says.
 
+use crate::DiscoveryEvent;
+use crate::FailureEvent;
+use crate::MembershipEvent;
 use super::*;
+use crate::Group;
+use crate::Protocol;
 use crate::node::Port;
-use crate::node::pipe::{Net, monitor};
-use crate::protocols::failure::{VerifySuspect2, VerifySuspect2Config};
-use crate::testing::solo::{Solo, id, view};
-use crate::{Group, Protocol};
+use crate::node::pipe::Net;
+use crate::node::pipe::monitor;
+use crate::protocols::failure::VerifySuspect2;
+use crate::protocols::failure::VerifySuspect2Config;
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -242,7 +250,7 @@ fn suspect(kind: FdSock2Kind, members: &[u64]) -> WireMessage {
 fn above(s: &Solo) -> Vec<Uuid> {
     let seen = s.above.lock().expect("nobody panics");
     let lists = seen.iter().filter_map(|(_, e)| match e {
-        Event::Suspect(l) => Some(l.iter().map(|s| s.member).collect::<Vec<_>>()),
+        Event::Failure(FailureEvent::Suspect(l)) => Some(l.iter().map(|s| s.member).collect::<Vec<_>>()),
         _ => None,
     });
     lists.flatten().collect()
@@ -319,7 +327,7 @@ fn a_wrong_suspicion_does_not_repeat_in_a_storm() {
         };
         if sent.iter().filter(is_suspect).count() > 0 {
             suspicions += 1;
-            s.event_down(Event::Unsuspect([id(2)].into()));
+            s.event_down(Event::Failure(FailureEvent::Unsuspect([id(2)].into())));
         }
         s.run(ms(30));
     }
@@ -330,7 +338,7 @@ fn a_wrong_suspicion_does_not_repeat_in_a_storm() {
 fn who_was_cleared_is_announced_and_watched_again() {
     let mut s = member(&[1, 2, 3]);
     refuse_all(&mut s);
-    s.event_down(Event::Unsuspect([id(2)].into()));
+    s.event_down(Event::Failure(FailureEvent::Unsuspect([id(2)].into())));
     let mut unsuspected = false;
     let mut dialled = false;
     while let Some(op) = s.stack.poll_net() {
@@ -361,7 +369,7 @@ fn an_unknown_address_is_asked_for_and_is_no_suspicion() {
     assert!(above(&s).is_empty());
     let asked = |s: &Solo| {
         let seen = s.below.lock().expect("nobody panics");
-        seen.iter().filter(|(_, e)| matches!(e, Event::FindMembers { .. })).count()
+        seen.iter().filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::FindMembers { .. }))).count()
     };
     assert_eq!(asked(&s), 6);
     let physical = Some(([127, 0, 0, 1], 7002).into());
@@ -445,7 +453,7 @@ fn who_is_there_although_it_does_not_act_is_not_suspected() {
 fn who_is_to_be_excluded_is_announced_as_a_suspect_and_not_passed_up() {
     let mut s = member(&[1, 2, 3]);
     s.sent();
-    s.event_down(Event::Exclude([id(3)].into()));
+    s.event_down(Event::Membership(MembershipEvent::Exclude([id(3)].into())));
     let headers: Vec<_> =
         s.sent().iter().filter_map(|m| m.headers.get(ProtId::FD_SOCK2).cloned()).collect();
     let expected = suspect(FdSock2Kind::Suspect, &[3]);
@@ -461,6 +469,6 @@ fn nothing_is_remembered_of_members_that_left() {
     s.install(view(3, &[2, 1, 3]));
     let group: &Group = s.stack.group();
     assert!(group.is_member(id(2)));
-    let Some(Answer::Suspicions(list)) = s.ask(&Query::Suspects) else { panic!("it answers") };
+    let Some(list) = s.ask(|reply| Query::Suspects(reply)) else { panic!("it answers") };
     assert!(list.is_empty());
 }

@@ -16,17 +16,37 @@ mod indirect_probe;
 #[cfg(test)]
 mod tests;
 
-use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
-use crate::wire::header::{VerifyHeader, VerifyKind};
-use crate::wire::{Body, Header, Message as WireMessage, ProtId};
-use crate::{
-    Answer, Batch, Cx, Dir, DropReason, Event, Evidence, Flow, Query, Suspicion, Time, TimerKey,
-    Trace, Uuid, attributes,
-};
+use crate::FailureEvent;
+use crate::MembershipEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Evidence;
+use crate::Flow;
+use crate::Query;
+use crate::Suspicion;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::attributes;
+use crate::stack::protocol::Facility;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::wire::Body;
+use crate::wire::Header;
+use crate::wire::Message as WireMessage;
+use crate::wire::ProtId;
+use crate::wire::header::VerifyHeader;
+use crate::wire::header::VerifyKind;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
-use indirect_probe::{Helper, Payload};
+use indirect_probe::Helper;
+use indirect_probe::Payload;
 
 attributes! {
     /// Asks suspects whether they live before they are excluded (JGroups `VERIFY_SUSPECT2`).
@@ -142,7 +162,7 @@ impl VerifySuspect2 {
             asked.push(member);
         }
         if !asked.is_empty() {
-            cx.raise(Dir::Down, Event::Verify(asked));
+            cx.raise(Dir::Down, FailureEvent::Verify(asked));
             self.schedule(cx);
         }
     }
@@ -158,15 +178,15 @@ impl VerifySuspect2 {
         }
         self.cleared += 1;
         cx.trace(|| Trace::Unsuspected { member: m });
-        cx.raise(Dir::Down, Event::Unsuspect([m].into()));
-        cx.raise(Dir::Up, Event::Unsuspect([m].into()));
+        cx.raise(Dir::Down, FailureEvent::Unsuspect([m].into()));
+        cx.raise(Dir::Up, FailureEvent::Unsuspect([m].into()));
         self.schedule(cx);
     }
 
     fn check(&mut self, cx: &mut Cx<'_>) {
         // A member whose leave is confirmed stops answering while the view without it is still pending.
         self.suspects
-            .retain(|m, _| !matches!(cx.ask_above(&Query::Removed(*m)), Some(Answer::Held(true))));
+            .retain(|m, _| !cx.ask_above(|reply| Query::Removed(*m, reply)).unwrap_or(false));
         let now = cx.awake();
         let over = |(m, s): (&Uuid, &Suspect)| {
             (s.deadline <= now).then_some(Suspicion { member: *m, by: s.by, why: s.why })
@@ -190,7 +210,7 @@ impl VerifySuspect2 {
             self.ask_others(m, cx);
         }
         if !due.is_empty() {
-            cx.raise(Dir::Up, Event::Suspect(due));
+            cx.raise(Dir::Up, FailureEvent::Suspect(due));
         }
         self.schedule(cx);
     }
@@ -275,24 +295,24 @@ impl Protocol for VerifySuspect2 {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Up, Event::Suspect(list)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Suspect(list))) => {
                 self.suspect(list, cx);
                 return Flow::Stop;
             }
-            (Dir::Up, Event::Unsuspect(list)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Unsuspect(list))) => {
                 for m in list {
                     self.suspects.remove(m);
                 }
                 self.schedule(cx);
             }
-            (Dir::Up, Event::Refuses(m)) => {
+            (Dir::Up, Event::Failure(FailureEvent::Refuses(m))) => {
                 if let Some(s) = self.suspects.get_mut(m) {
                     s.deadline = s.deadline.min(cx.awake() + GATHER);
                     self.schedule(cx);
                 }
                 return Flow::Stop;
             }
-            (Dir::Down, Event::View(v)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.suspects.retain(|m, _| v.contains(*m));
                 self.helper.retain(|m| v.contains(m));
                 self.schedule(cx);

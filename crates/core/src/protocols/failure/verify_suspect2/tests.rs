@@ -1,10 +1,15 @@
 //! What is asked, what ends it, and what of it goes up.
 
+use crate::FailureEvent;
 use super::*;
 use crate::View;
-use crate::testing::solo::{Solo, id, pass_time, view};
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::pass_time;
+use crate::testing::solo::view;
 use crate::types::capabilities;
-use crate::wire::{Decode, Encode};
+use crate::wire::Decode;
+use crate::wire::Encode;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
@@ -21,7 +26,7 @@ fn member() -> Solo {
 fn suspect(s: &mut Solo, members: &[u64]) {
     let why = Evidence::ConnectionClosed;
     let list = members.iter().map(|m| Suspicion { member: id(*m), by: id(5), why }).collect();
-    s.event_up(Event::Suspect(list));
+    s.event_up(Event::Failure(FailureEvent::Suspect(list)));
 }
 
 fn alive(m: u64) -> WireMessage {
@@ -34,7 +39,7 @@ fn passed(s: &Solo) -> Vec<Vec<Uuid>> {
     let seen = s.above.lock().unwrap();
     seen.iter()
         .filter_map(|(_, e)| match e {
-            Event::Suspect(l) => Some(l.iter().map(|s| s.member).collect()),
+            Event::Failure(FailureEvent::Suspect(l)) => Some(l.iter().map(|s| s.member).collect()),
             _ => None,
         })
         .collect()
@@ -59,7 +64,7 @@ fn an_answer_clears_the_suspect_above_and_below() {
     s.run(Duration::from_secs(10));
     assert!(passed(&s).is_empty());
     let below = s.below.lock().unwrap();
-    assert!(below.iter().any(|(d, e)| *d == Dir::Down && matches!(e, Event::Unsuspect(_))));
+    assert!(below.iter().any(|(d, e)| *d == Dir::Down && matches!(e, Event::Failure(FailureEvent::Unsuspect(_)))));
 }
 
 #[test]
@@ -95,7 +100,7 @@ fn nobody_answers_for_another_identity() {
 fn refused_connections_end_the_wait_early() {
     let mut s = member();
     suspect(&mut s, &[2]);
-    s.event_up(Event::Refuses(id(2)));
+    s.event_up(Event::Failure(FailureEvent::Refuses(id(2))));
     s.run(Duration::from_millis(50));
     assert_eq!(passed(&s), [[id(2)]]);
 }
@@ -155,7 +160,7 @@ fn who_accused_the_suspect_and_why_goes_up_with_it() {
     let expected = Suspicion { member: id(2), by: id(5), why: Evidence::ConnectionClosed };
     let seen = s.above.lock().unwrap();
     assert!(
-        seen.iter().any(|(_, e)| matches!(e, Event::Suspect(l) if *l == [expected])),
+        seen.iter().any(|(_, e)| matches!(e, Event::Failure(FailureEvent::Suspect(l)) if *l == [expected])),
         "{seen:?}"
     );
 }
@@ -192,7 +197,7 @@ fn group(n: u64) -> Vec<Solo> {
 
 fn accuse(group: &mut [Solo], m: u64) {
     let s = Suspicion { member: tagged(m), by: tagged(1), why: Evidence::Silence(Duration::ZERO) };
-    group[0].event_up(Event::Suspect([s].into()));
+    group[0].event_up(Event::Failure(FailureEvent::Suspect([s].into())));
 }
 
 /// When the first member has let the suspicion through, counted from the start.

@@ -1,3 +1,4 @@
+use crate::FailureEvent;
 use super::*;
 use crate::protocols::gms::payload;
 
@@ -75,7 +76,7 @@ fn a_member_behind_one_that_stays_does_not_act() {
 fn a_suspicion_that_is_withdrawn_in_time_has_no_effect() {
     let mut c = Cluster::formed(3);
     c.suspect(1, &[3]);
-    c.at(1).event_up(Event::Unsuspect(Vec::from([id(3)])));
+    c.at(1).event_up(Event::Failure(FailureEvent::Unsuspect(Vec::from([id(3)]))));
     c.settle();
     assert_eq!(c.seen_by(1), [1, 2, 3]);
 }

@@ -1,3 +1,5 @@
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
 use crate::Digest;
 use crate::protocols::gms::payload;
@@ -97,9 +99,9 @@ fn the_digest_is_set_once_and_before_the_view() {
     let steps: Vec<&str> = below
         .iter()
         .filter_map(|(_, e)| match e {
-            Event::SetDigest(_) => Some("digest"),
-            Event::View(_) => Some("view"),
-            Event::BecomeServer => Some("server"),
+            Event::Stability(StabilityEvent::SetDigest(_)) => Some("digest"),
+            Event::Membership(MembershipEvent::View(_)) => Some("view"),
+            Event::Membership(MembershipEvent::BecomeServer) => Some("server"),
             _ => None,
         })
         .collect();

@@ -1,3 +1,4 @@
+use crate::MembershipEvent;
 use super::*;
 use crate::protocols::gms::payload;
 use crate::wire::Flags;
@@ -184,16 +185,16 @@ fn a_coordinator_of_jgroups_is_told_of_whom_to_exclude_by_failure_detection() {
     let mut c = Cluster::formed(3);
     let s = c.at(3);
     s.sent();
-    s.event_down(Event::Exclude([id(2)].into()));
+    s.event_down(Event::Membership(MembershipEvent::Exclude([id(2)].into())));
     assert_eq!(s.sent().iter().filter_map(kind).count(), 0, "it would ignore a request of ours");
     let below = s.below.lock().unwrap();
-    assert!(below.iter().any(|(_, e)| matches!(e, Event::Exclude(list) if list[..] == [id(2)])));
+    assert!(below.iter().any(|(_, e)| matches!(e, Event::Membership(MembershipEvent::Exclude(list)) if list[..] == [id(2)])));
 }
 
 #[test]
 fn a_coordinator_excludes_on_its_own_account_at_once_and_tells_who_it_was() {
     let mut c = Cluster::formed(3);
-    c.at(1).event_down(Event::Exclude([id(3), id(77)].into()));
+    c.at(1).event_down(Event::Membership(MembershipEvent::Exclude([id(3), id(77)].into())));
     c.settle();
     assert_eq!((c.seen_by(1), c.seen_by(2)), (Vec::from([1, 2]), Vec::from([1, 2])));
     let told = c.at(3).told();
@@ -224,9 +225,9 @@ fn a_member_that_may_have_missed_the_leavers_view_does_not_confirm_the_leave() {
 
 #[test]
 fn leave_notices_have_the_documented_bytes() {
-    use payload::LeaveNotice::{
-        Acknowledged, Queued, {self},
-    };
+    use payload::LeaveNotice::Acknowledged;
+    use payload::LeaveNotice::Queued;
+    use payload::LeaveNotice::{self};
     for (notice, bytes) in
         [(Queued, [0x52, 0x47, 0x4c, 0x2e]), (Acknowledged, [0x52, 0x47, 0x4c, 0x21])]
     {

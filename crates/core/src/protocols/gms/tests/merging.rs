@@ -153,8 +153,8 @@ fn a_cancellation_counts_only_with_the_right_id_and_from_the_leader() {
 }
 
 fn is_merging(c: &mut Cluster, m: u64) -> bool {
-    match c.at(m).ask(&Query::MergeRunning) {
-        Some(Answer::MergeRunning(running)) => running,
+    match c.at(m).ask(|reply| Query::MergeRunning(reply)) {
+        Some(running) => running,
         other => panic!("{other:?}"),
     }
 }

@@ -10,20 +10,45 @@ mod reliable;
 mod views;
 mod waiting;
 
-use super::{Gms, GmsConfig};
-use crate::protocols::merge3::{Merge3, Merge3Config};
-use crate::protocols::reliable::{
-    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
-};
-use crate::protocols::stable::{Stable, StableConfig};
-use crate::stack::event::{Event, Found, Purpose, Query};
-use crate::stack::protocol::{Interests, Protocol, Spec};
-use crate::testing::solo::{Solo, exchange, id};
+use crate::DiscoveryEvent;
+use crate::FailureEvent;
+use crate::MembershipEvent;
+use super::Gms;
+use super::GmsConfig;
+use crate::Replied;
+use crate::AppEvent;
+use crate::Cx;
+use crate::Dir;
+use crate::Evidence;
+use crate::Flow;
+use crate::Group;
+use crate::Suspicion;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::protocols::merge3::Merge3;
+use crate::protocols::merge3::Merge3Config;
+use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::ReliableUnicast;
+use crate::protocols::reliable::Unicast3Config;
+use crate::protocols::stable::Stable;
+use crate::protocols::stable::StableConfig;
+use crate::stack::event::Event;
+use crate::stack::event::Found;
+use crate::stack::event::Purpose;
+use crate::stack::query::Query;
+use crate::stack::protocol::Interests;
+use crate::stack::protocol::Protocol;
+use crate::stack::protocol::Spec;
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::id;
+use crate::wire::Header;
+use crate::wire::ProtId;
+use crate::wire::SeqnoPair;
 use crate::wire::header::GmsKind;
-use crate::wire::{
-    Header, ProtId, SeqnoPair, {self},
-};
-use crate::{Answer, AppEvent, Cx, Dir, Evidence, Flow, Group, Suspicion, Trace, Uuid, View};
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -50,21 +75,21 @@ impl Protocol for Below {
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
-        if let (Dir::Down, Event::FindMembers { purpose: Purpose::Join, .. }) = (dir, ev) {
+        if let (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, .. })) = (dir, ev) {
             let members = self.world.lock().unwrap().clone();
-            cx.raise(Dir::Up, Event::Found { purpose: Purpose::Join, members });
+            cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
         }
         Flow::Pass
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
         let n = *self.sent.lock().unwrap();
         let pair = |m: Uuid| (m, SeqnoPair { delivered: n, received: n });
-        match q {
-            Query::Digest => {
-                Some(Answer::Digest(group.members().iter().copied().map(pair).collect()))
+        match query {
+            Query::Digest(reply) => {
+                reply.send(group.members().iter().copied().map(pair).collect())
             }
-            Query::DigestOf(m) => Some(Answer::Digest([pair(*m)].into_iter().collect())),
+            Query::DigestOf(m, reply) => reply.send([pair(*m)].into_iter().collect()),
             _ => None,
         }
     }
@@ -239,11 +264,11 @@ impl Cluster {
         let by = id(m);
         let why = Evidence::NobodyListens;
         let list = suspects.iter().map(|s| Suspicion { member: id(*s), by, why }).collect();
-        self.at(m).event_up(Event::Suspect(list));
+        self.at(m).event_up(Event::Failure(FailureEvent::Suspect(list)));
     }
 
     fn leave(&mut self, m: u64) {
-        self.at(m).event_down(Event::Disconnect);
+        self.at(m).event_down(Event::Membership(MembershipEvent::Disconnect));
     }
 
     /// Whether `m` has left, and whether that was confirmed.

@@ -1,3 +1,4 @@
+use crate::MembershipEvent;
 use super::*;
 use crate::protocols::gms::payload;
 use crate::testing::solo::view;
@@ -246,10 +247,10 @@ fn inquiries(c: &mut Cluster, m: u64, within: Duration) -> Vec<Uuid> {
 #[test]
 fn whoever_shows_a_newer_view_is_asked_for_it() {
     let mut c = Cluster::formed(3);
-    c.at(2).event_up(Event::NewerView(id(3)));
+    c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(3))));
     assert_eq!(inquiries(&mut c, 2, ms(400)), [], "it may be on its way");
     assert_eq!(inquiries(&mut c, 2, ms(200)), [id(3)]);
-    c.at(2).event_up(Event::NewerView(id(7)));
+    c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(7))));
     assert_eq!(inquiries(&mut c, 2, ms(1100)), [id(1)], "a stranger cannot answer");
 }
 
@@ -258,7 +259,7 @@ fn views_that_do_not_exist_are_asked_for_more_and_more_seldom() {
     let mut c = Cluster::formed(3);
     let mut asked = 0;
     for _ in 0..100 {
-        c.at(2).event_up(Event::NewerView(id(7)));
+        c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(7))));
         asked += inquiries(&mut c, 2, ms(1000)).len();
     }
     assert!((5..=10).contains(&asked), "{asked}");
@@ -271,7 +272,7 @@ fn a_member_that_missed_a_view_has_it_soon_after_somebody_shows_it() {
     let lost = |_, to, m: &wire::Message| to == id(2) && kind(m) == Some(GmsKind::View);
     c.settle_losing(lost);
     assert_eq!(c.seen_by(2), [1, 2]);
-    c.at(2).event_up(Event::NewerView(id(1)));
+    c.at(2).event_up(Event::Membership(MembershipEvent::NewerView(id(1))));
     c.run(ms(600));
     assert_eq!(c.seen_by(2), [1, 2, 5]);
 }
@@ -279,6 +280,6 @@ fn a_member_that_missed_a_view_has_it_soon_after_somebody_shows_it() {
 #[test]
 fn a_coordinator_asks_nobody() {
     let mut c = Cluster::formed(2);
-    c.at(1).event_up(Event::NewerView(id(2)));
+    c.at(1).event_up(Event::Membership(MembershipEvent::NewerView(id(2))));
     assert_eq!(inquiries(&mut c, 1, ms(5000)), []);
 }

@@ -1,11 +1,14 @@
 //! Views that wait: what is below says when the tails are repaired, and a test says it in its place.
 
+use crate::FailureEvent;
+use crate::FlushEvent;
 use super::*;
-use crate::protocols::gms::payload::{
-    JoinAnswer, {self},
-};
+use crate::Digest;
+use crate::Message;
+use crate::ViewId;
+use crate::protocols::gms::payload::JoinAnswer;
+use crate::protocols::gms::payload::{self};
 use crate::types::capabilities;
-use crate::{Digest, Message, ViewId};
 
 fn survivor(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
@@ -72,14 +75,14 @@ impl Waiting {
 
     fn suspect(&mut self, n: u64) {
         let (member, by, why) = (survivor(n), survivor(1), Evidence::NobodyListens);
-        self.node.event_up(Event::Suspect([Suspicion { member, by, why }].into()));
+        self.node.event_up(Event::Failure(FailureEvent::Suspect([Suspicion { member, by, why }].into())));
         self.node.run(ms(100));
     }
 
     /// What waits for `number` of `creator` is agreed on.
     fn repaired(&mut self, number: u64, creator: u64) {
         let view = ViewId { id: number, creator: survivor(creator) };
-        self.node.event_up(Event::Repaired { view, agreed: true });
+        self.node.event_up(Event::Flush(FlushEvent::Repaired { view, agreed: true }));
     }
 
     fn installed(&mut self) -> ViewId {

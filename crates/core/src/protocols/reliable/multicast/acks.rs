@@ -7,21 +7,39 @@
 //! no sender purges those messages. A sender that is unreachable for longer can purge them, and then
 //! tells the joiner to skip them.
 
+use crate::AckEvent;
+use crate::FlowEvent;
+use crate::StabilityEvent;
 use super::super::backlog::Backlog;
-use super::super::intake::{Capacity, Intake, in_window};
+use super::super::intake::Capacity;
+use super::super::intake::Intake;
+use super::super::intake::in_window;
 use super::super::window::Window;
 use super::ReliableMulticast;
-use crate::stack::event::{Outstanding, SendCapacity};
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Event;
+use crate::Flow;
+use crate::Message;
+use crate::Pool;
+use crate::Query;
+use crate::SendRefusal;
+use crate::Time;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::stack::query::Outstanding;
+use crate::stack::query::SendCapacity;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspensions;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Body, Flags, Header, {self},
-};
-use crate::{
-    Batch, Consumed, Cx, Dir, DropReason, Event, Flow, Message, Pool, Query, SendRefusal, Time,
-    Trace, Uuid, View,
-};
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -62,7 +80,7 @@ impl Acks {
     }
 
     pub(super) fn start(&mut self, cx: &Cx<'_>) {
-        let credits = cx.ask_above(&Query::Credits(Pool::Multicast));
+        let credits = cx.ask_above(|reply| Query::Credits(Pool::Multicast, reply));
         self.counts_consumption = credits.is_none();
     }
 
@@ -254,7 +272,7 @@ impl ReliableMulticast {
                 cx.trace(|| Trace::Purged { of: local, upto });
                 self.resent.forget_upto(upto);
                 for id in self.syncs.covered(upto) {
-                    cx.raise(Dir::Up, Event::SyncCovered { id, by: None });
+                    cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });
                 }
             }
             let (messages, bytes) = acks.capacity.free(window, acks.counts_bytes);
@@ -285,19 +303,19 @@ impl ReliableMulticast {
     pub(super) fn hear_of_acks(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(acks) = &mut self.acks else { return };
         match ev {
-            Event::SuspendStable(why, time) => {
+            Event::Stability(StabilityEvent::SuspendStable(why, time)) => {
                 acks.suspensions.begin(*why, cx.now + *time);
                 // It may end by itself.
                 self.schedule.tick_later(cx);
             }
-            Event::ResumeStable(why) => {
+            Event::Stability(StabilityEvent::ResumeStable(why)) => {
                 let was_last = acks.suspensions.end(*why, cx.now);
                 if was_last {
                     self.acknowledge_due(cx);
                 }
             }
-            Event::CallsPending(true) => self.acknowledge_due(cx),
-            Event::Withdraw { op, cause } => {
+            Event::Flow(FlowEvent::CallsPending(true)) => self.acknowledge_due(cx),
+            Event::Flow(FlowEvent::Withdraw { op, cause }) => {
                 let by = acks.blockers(&self.own.window, cx.local());
                 acks.backlog.withdraw(*op, *cause, |_| by.clone(), cx);
                 self.purge_own(cx);

@@ -6,15 +6,29 @@
 //! that no outage outlasts the announcements and a healthy group becomes quiet. JGroups members
 //! cannot be asked; for them the multicasts go on until the message is stable.
 
-use super::super::window::{LEAST_COST, Window};
+use crate::FlowEvent;
+use super::super::window::LEAST_COST;
+use super::super::window::Window;
 use super::ReliableMulticast;
-use super::config::{MulticastSettings, Purging};
+use super::config::MulticastSettings;
+use super::config::Purging;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::Duration;
+use crate::Group;
+use crate::Message;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
 use crate::types::capabilities;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Body, Flags, Header, ProtId, {self},
-};
-use crate::{Batch, Cx, Dir, Duration, Event, Group, Message, Time, TimerKey, Trace, Uuid};
+use crate::wire::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -128,7 +142,7 @@ impl ReliableMulticast {
         if full != self.own.full {
             self.own.full = full;
             cx.trace(|| Trace::OwnWindow { full });
-            cx.raise(Dir::Up, Event::OwnWindow { full });
+            cx.raise(Dir::Up, FlowEvent::OwnWindow { full });
         }
     }
 

@@ -1,32 +1,47 @@
 //! Events from above: views and digests make and unmake windows, stability empties them. Our own
 //! window is never touched by a digest: nobody knows better than we what we sent.
 
+use crate::AckEvent;
+use crate::FlushEvent;
+use crate::MembershipEvent;
+use crate::StabilityEvent;
+use crate::StateEvent;
 use super::super::syncs::Arrivals;
 use super::super::window::Window;
-use super::{Phase, ReliableMulticast, Sender};
+use super::Phase;
+use super::ReliableMulticast;
+use super::Sender;
+use crate::Batch;
+use crate::Cx;
+use crate::Digest;
+use crate::Dir;
+use crate::Event;
+use crate::Group;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
-use crate::{Batch, Cx, Digest, Dir, Event, Group, Trace, Uuid, View};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
     pub(super) fn hear_from_above(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         match ev {
-            Event::PendingView(v) => self.add_members(v, cx),
-            Event::View(v) => self.install(v, cx),
-            Event::Freeze { view, synchronous } => self.freeze(view, *synchronous, cx),
-            Event::Thaw => self.thaw(cx),
-            Event::Confirm(None) => self.ask_to_confirm(cx),
-            Event::ViewOvertaken => self.repair.hurry(cx.now),
-            Event::BecomeServer => self.become_server(cx),
-            Event::SetDigest(d) => {
+            Event::Membership(MembershipEvent::PendingView(v)) => self.add_members(v, cx),
+            Event::Membership(MembershipEvent::View(v)) => self.install(v, cx),
+            Event::Flush(FlushEvent::Freeze { view, synchronous }) => self.freeze(view, *synchronous, cx),
+            Event::Flush(FlushEvent::Thaw) => self.thaw(cx),
+            Event::Ack(AckEvent::Confirm(None)) => self.ask_to_confirm(cx),
+            Event::Flush(FlushEvent::ViewOvertaken) => self.repair.hurry(cx.now),
+            Event::Membership(MembershipEvent::BecomeServer) => self.become_server(cx),
+            Event::Stability(StabilityEvent::SetDigest(d)) => {
                 for (m, pair) in d.iter() {
                     if !self.senders.contains_key(&m) {
                         self.set_window(m, pair, cx);
                     }
                 }
             }
-            Event::MergeDigest(d) => {
+            Event::Stability(StabilityEvent::MergeDigest(d)) => {
                 self.merged_at.clear();
                 for (m, pair) in d.iter() {
                     self.take_back(&[m], cx);
@@ -39,12 +54,12 @@ impl ReliableMulticast {
                     }
                 }
             }
-            Event::OverwriteDigest(d) => {
+            Event::Stability(StabilityEvent::OverwriteDigest(d)) => {
                 for (m, pair) in d.iter() {
                     self.set_window(m, pair, cx);
                 }
             }
-            Event::SentSoFar(d) => {
+            Event::Stability(StabilityEvent::SentSoFar(d)) => {
                 for (m, pair) in d.iter() {
                     // A flush raises this event too, and can name a member that is being removed.
                     if !self.repair.is_pending(cx.group()) {
@@ -56,11 +71,11 @@ impl ReliableMulticast {
                 }
             }
             // It is the stability of one subgroup. The others may start at the merge digest, below it.
-            Event::Stable(_) if self.repair.awaits_merge() => {}
-            Event::Stable(d) if self.acks.is_none() => self.purge(d, cx),
-            Event::Stable(_) => {}
-            Event::Unacknowledged(_) => self.remind(cx),
-            Event::RepeatSync { id, to } => self.repeat(*id, to, cx),
+            Event::Stability(StabilityEvent::Stable(_)) if self.repair.awaits_merge() => {}
+            Event::Stability(StabilityEvent::Stable(d)) if self.acks.is_none() => self.purge(d, cx),
+            Event::Stability(StabilityEvent::Stable(_)) => {}
+            Event::Ack(AckEvent::Unacknowledged(_)) => self.remind(cx),
+            Event::Ack(AckEvent::RepeatSync { id, to }) => self.repeat(*id, to, cx),
             other => self.hear_of_acks(other, cx),
         }
     }
@@ -78,7 +93,7 @@ impl ReliableMulticast {
         let delivered = old.as_ref().map(|s| &s.window).or(self.repair.window(m));
         let after = delivered.map(Window::delivered).max(self.heard.delivered_of(m)).unwrap_or(0);
         if after < pair.delivered {
-            cx.raise(Dir::Up, Event::Skipped { of: m, after, last: pair.delivered });
+            cx.raise(Dir::Up, StateEvent::Skipped { of: m, after, last: pair.delivered });
         }
         if let Some(old) = old {
             window.take_over(old.window, cx.now);
@@ -121,7 +136,7 @@ impl ReliableMulticast {
         let leavers: Vec<_> = leavers.collect();
         for &(&of, sender) in &leavers {
             for (after, last) in sender.window.overtaken() {
-                cx.raise(Dir::Up, Event::Skipped { of, after, last });
+                cx.raise(Dir::Up, StateEvent::Skipped { of, after, last });
             }
         }
         self.heard.left(leavers.into_iter().map(|(m, s)| (*m, s.window.delivered())));

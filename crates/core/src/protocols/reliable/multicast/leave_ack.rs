@@ -3,14 +3,23 @@
 //! until it is answered. JGroups members cannot be asked.
 
 use super::ReliableMulticast;
-use crate::stack::event::Outstanding;
+use crate::Cx;
+use crate::DropReason;
+use crate::Group;
+use crate::Message;
+use crate::Query;
+use crate::Uuid;
+use crate::stack::query::Outstanding;
 use crate::types::capabilities;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Body, Decode, Encode, Flags, Header, {self},
-};
-use crate::{Answer, Cx, DropReason, Group, Message, Query, Uuid};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::wire::{self};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The payloads, under `HIGHEST_SEQNO` in a unicast (docs/wire-extensions.md).
@@ -55,9 +64,9 @@ impl ReliableMulticast {
         if self.own.window.low() != last {
             streams.insert(None, up_to(last, local));
         }
-        if let Some(Answer::Members(sequencer)) = cx.ask_above(&Query::Sequencer)
+        if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
             && let Some((id, sender)) =
-                sequencer.first().and_then(|m| self.senders.get_key_value(m))
+                sequencer.and_then(|m| self.senders.get_key_value(&m))
         {
             streams.insert(Some(*id), up_to(sender.window.delivered(), *id));
         }

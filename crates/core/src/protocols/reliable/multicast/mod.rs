@@ -20,32 +20,60 @@ mod runs;
 mod serve;
 mod sync;
 
-pub use config::{MulticastSettings, Nakack2Config, Nakack4Config};
+pub use config::MulticastSettings;
+pub use config::Nakack2Config;
+pub use config::Nakack4Config;
 
 use super::backlog::REPORT;
 use super::intake::Intake;
 use super::payload_arena::PayloadArena;
-use super::retransmit::{
-    EARLY, Schedule, Served, TICK, {self},
-};
-use super::syncs::{Arrivals, OwnSyncs};
+use super::retransmit::EARLY;
+use super::retransmit::Schedule;
+use super::retransmit::Served;
+use super::retransmit::TICK;
+use super::retransmit::{self};
+use super::syncs::Arrivals;
+use super::syncs::OwnSyncs;
 use super::unfinished::Unfinished;
 use super::window::Window;
-use crate::stack::event::{StreamPosition, WindowKind};
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::MessageRun;
+use crate::Protocol;
+use crate::Query;
+use crate::RunFlow;
+use crate::Spec;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Traffic;
+use crate::Uuid;
+use crate::stack::query::StreamPosition;
+use crate::stack::query::WindowKind;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Flags, Header, Hints, ProtId};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
-    Protocol, Query, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
-};
 use acks::Acks;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use announce::{ANNOUNCE, Own};
+use announce::ANNOUNCE;
+use announce::Own;
 use config::Purging;
-use early::{Early, Heard};
+use early::Early;
+use early::Heard;
 use leave_ack::LeaveAck;
-use repair::{REPAIR, Repair};
+use repair::REPAIR;
+use repair::Repair;
 use serve::Resent;
 
 /// The layer.
@@ -314,39 +342,39 @@ impl Protocol for ReliableMulticast {
         self.consumed(what, cx);
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::Digest => Some(Answer::Digest(self.digest(group))),
-            Query::DigestOf(member) => Some(Answer::Digest(self.digest_of(*member, group))),
-            Query::DeliveredUpTo { of, multicast: true } => {
-                self.pair(*of, group).map(|pair| Answer::Number(pair.delivered))
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::Digest(reply) => reply.send(self.digest(group)),
+            Query::DigestOf(member, reply) => reply.send(self.digest_of(*member, group)),
+            Query::DeliveredUpTo { of, multicast: true, reply } => {
+                self.pair(*of, group).and_then(|pair| reply.send(pair.delivered))
             }
-            Query::InterruptedAfter(StreamPosition::Multicast { of, seqno }) => {
-                Some(Answer::Held(self.senders.get(of)?.start.wrapping_sub(*seqno) >= 0))
+            Query::InterruptedAfter(StreamPosition::Multicast { of, seqno }, reply) => {
+                reply.send(self.senders.get(of)?.start.wrapping_sub(*seqno) >= 0)
             }
-            Query::DeliveredAhead => {
+            Query::DeliveredAhead(reply) => {
                 let mut all = self.senders.iter().chain(self.repair.excluded());
                 let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
-                Some(Answer::DeliveredAhead(ahead))
+                reply.send(ahead)
             }
-            Query::MergeBoundary(of) => self.merged_at.get(of).copied().map(Answer::Number),
-            Query::FormerMembers => Some(Answer::FormerMembers(self.heard.former().collect())),
-            Query::MulticastsWait => Some(Answer::Held(self.repair.is_shut())),
-            Query::Unsent => self.unsent(group).map(Answer::Outstanding),
-            Query::Queued(filter) if filter.dest.is_none() => {
+            Query::MergeBoundary(of, reply) => self.merged_at.get(of).copied().and_then(|value| reply.send(value)),
+            Query::FormerMembers(reply) => reply.send(self.heard.former().collect()),
+            Query::MulticastsWait(reply) => reply.send(self.repair.is_shut()),
+            Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),
+            Query::Queued(filter, reply) if filter.dest.is_none() => {
                 let waiting_for_room = self.acks.iter().flat_map(Acks::queued);
-                filter.answer(self.repair.kept_back().iter().chain(waiting_for_room))
+                filter.answer(reply, self.repair.kept_back().iter().chain(waiting_for_room))
             }
-            Query::Unconfirmed => self.unconfirmed().map(Answer::Outstanding),
-            Query::OwnRoom => self.own_room(group).map(Answer::Bytes),
-            Query::SendCapacity { dest: None, bytes, .. } => {
-                self.room(*bytes as u64, group.local).map(Answer::SendCapacity)
+            Query::Unconfirmed(reply) => self.unconfirmed().and_then(|value| reply.send(value)),
+            Query::OwnRoom(reply) => self.own_room(group).and_then(|value| reply.send(value)),
+            Query::SendCapacity { dest: None, bytes, reply, .. } => {
+                self.room(*bytes as u64, group.local).and_then(|value| reply.send(value))
             }
-            Query::Windows => {
+            Query::Windows(reply) => {
                 let gauge = |m: &Uuid, w: &Window| w.gauge(*m, WindowKind::Multicast);
                 let own = gauge(&group.local, &self.own.window);
                 let others = self.senders.iter().map(|(m, s)| gauge(m, &s.window));
-                Some(Answer::Windows(core::iter::once(own).chain(others).collect()))
+                reply.send(core::iter::once(own).chain(others).collect())
             }
             _ => None,
         }

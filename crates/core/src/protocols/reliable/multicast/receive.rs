@@ -1,12 +1,23 @@
 //! Arriving multicasts: into the sender's window, and up in order. Both a lone message and a whole
 //! batch take this path.
 
+use crate::AckEvent;
+use crate::MembershipEvent;
 use super::super::syncs;
 use super::super::window::Taken;
-use super::{Phase, ReliableMulticast};
+use super::Phase;
+use super::ReliableMulticast;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Message;
+use crate::Trace;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Flags, Header, ProtId};
-use crate::{AppEvent, Batch, Cx, Dir, DropReason, Event, Message, Trace};
 
 /// What our header of a message says, if it has one.
 pub(super) fn header(m: &Message, id: ProtId) -> Option<&NakAckHeader> {
@@ -43,7 +54,7 @@ impl ReliableMulticast {
                 if let (Some(mark), Taken::Deliver | Taken::Held) = (mark, taken) {
                     awaited = true;
                     if let Some(id) = arrivals.note(mark) {
-                        cx.raise(Dir::Up, Event::SyncArrived { from: src, id });
+                        cx.raise(Dir::Up, AckEvent::SyncArrived { from: src, id });
                     }
                 }
                 match taken {
@@ -104,7 +115,7 @@ impl ReliableMulticast {
             false
         });
         if batch.len() < before {
-            cx.raise(Dir::Up, Event::NewerView(src));
+            cx.raise(Dir::Up, MembershipEvent::NewerView(src));
         }
     }
 

@@ -4,16 +4,24 @@
 //! whoever else misses it is helped too, and the same request of others within a few milliseconds
 //! is answered with it. Who asks again did not get it and is answered alone.
 
-use super::super::retransmit::{
-    MOST_RESENT, MOST_RESENT_BYTES, {self},
-};
+use crate::StabilityEvent;
+use super::super::retransmit::MOST_RESENT;
+use super::super::retransmit::MOST_RESENT_BYTES;
+use super::super::retransmit::{self};
 use super::ReliableMulticast;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Duration;
+use crate::Message;
+use crate::Time;
+use crate::Uuid;
 use crate::types::capabilities;
+use crate::wire::Header;
+use crate::wire::Hints;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{
-    Header, Hints, ProtId, {self},
-};
-use crate::{Cx, Dir, DropReason, Duration, Event, Message, Time, Uuid};
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 
 /// Requests of others within this time are answered by what was just multicast.
@@ -117,7 +125,7 @@ impl ReliableMulticast {
             }
         }
         if gone {
-            cx.raise(Dir::Up, Event::AskedForStable(requester));
+            cx.raise(Dir::Up, StabilityEvent::AskedForStable(requester));
             if own && self.acks.is_some() && capabilities::is_rgroups(requester) {
                 self.report_purged(requester, self.own.window.low(), cx);
             }

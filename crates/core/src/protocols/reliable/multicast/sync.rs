@@ -1,10 +1,15 @@
 //! Synchronous sends among multicasts: one that is not acknowledged goes out again to those who have
 //! not.
 
+use crate::AckEvent;
 use super::ReliableMulticast;
+use crate::Cx;
+use crate::Dir;
+use crate::Message;
+use crate::Uuid;
+use crate::wire::Header;
+use crate::wire::Hints;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Header, Hints};
-use crate::{Cx, Dir, Event, Message, Uuid};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -37,7 +42,7 @@ impl ReliableMulticast {
     /// Everybody has delivered our multicasts up to `seqno`.
     pub(super) fn cover(&mut self, seqno: i64, cx: &mut Cx<'_>) {
         for id in self.syncs.covered(seqno) {
-            cx.raise(Dir::Up, Event::SyncCovered { id, by: None });
+            cx.raise(Dir::Up, AckEvent::SyncCovered { id, by: None });
         }
     }
 }

@@ -1,20 +1,35 @@
 //! Large messages over NAKACK4: they pass a window that is smaller than they are, whole or not at
 //! all, and a slow consumer is not sent the next ones (S0-1, S0-16).
 
-use crate::protocols::admission::{Admission, AdmissionConfig};
-use crate::protocols::frag::{Frag2, Frag2Config};
-use crate::protocols::reliable::{
-    Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast4Config,
-};
-use crate::protocols::rsvp::{Rsvp, RsvpConfig};
+use crate::MembershipEvent;
+use crate::AppEvent;
+use crate::Command;
+use crate::Consumed;
+use crate::Duration;
+use crate::Event;
+use crate::OpId;
+use crate::OpResult;
+use crate::Query;
+use crate::SendRefusal;
+use crate::protocols::admission::Admission;
+use crate::protocols::admission::AdmissionConfig;
+use crate::protocols::frag::Frag2;
+use crate::protocols::frag::Frag2Config;
+use crate::protocols::reliable::Nakack4Config;
+use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::ReliableUnicast;
+use crate::protocols::reliable::Unicast4Config;
+use crate::protocols::rsvp::Rsvp;
+use crate::protocols::rsvp::RsvpConfig;
 use crate::stack::app;
-use crate::stack::event::WindowGauge;
-use crate::testing::solo::{Solo, id, pass_time, view};
+use crate::stack::query::WindowGauge;
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::pass_time;
+use crate::testing::solo::view;
 use crate::types::attributes::ByteSize;
-use crate::wire::{Body, Message};
-use crate::{
-    Answer, AppEvent, Command, Consumed, Duration, Event, OpId, OpResult, Query, SendRefusal,
-};
+use crate::wire::Body;
+use crate::wire::Message;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -39,7 +54,7 @@ fn group() -> Vec<Solo> {
             .into(),
         );
         s.install(view(1, &[1, 2]));
-        s.event_down(Event::BecomeServer);
+        s.event_down(Event::Membership(MembershipEvent::BecomeServer));
         s
     };
     [member(1), member(2)].into()
@@ -81,11 +96,8 @@ fn consume(s: &mut Solo, owed: Vec<Consumed>) {
 }
 
 fn own_window(s: &Solo) -> WindowGauge {
-    let lists = s.stack.ask_all(&Query::Windows);
-    let mut gauges = lists.into_iter().flat_map(|a| match a {
-        Answer::Windows(list) => list,
-        _ => Vec::new(),
-    });
+    let lists = s.stack.ask_all(|reply| Query::Windows(reply));
+    let mut gauges = lists.into_iter().flatten();
     gauges.find(|g| g.peer == s.stack.local()).expect("there is a window")
 }
 

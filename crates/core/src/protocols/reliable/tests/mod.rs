@@ -4,19 +4,34 @@
 
 mod large;
 
+use crate::MembershipEvent;
 use super::*;
-use crate::protocols::faults::{Discard, DiscardConfig};
-use crate::protocols::stable::{Stable, StableConfig};
-use crate::stack::event::{WindowGauge, WindowKind};
-use crate::testing::solo::{Solo, id, view};
-use crate::wire::{
-    Body, Flags, Hints, {self},
-};
-use crate::{
-    Answer, AppEvent, Command, Consumed, Duration, Event, Protocol, Query, Rng, Time, Uuid,
-};
+use crate::AppEvent;
+use crate::Command;
+use crate::Consumed;
+use crate::Duration;
+use crate::Event;
+use crate::Protocol;
+use crate::Query;
+use crate::Rng;
+use crate::Time;
+use crate::Uuid;
+use crate::protocols::faults::Discard;
+use crate::protocols::faults::DiscardConfig;
+use crate::protocols::stable::Stable;
+use crate::protocols::stable::StableConfig;
+use crate::stack::query::WindowGauge;
+use crate::stack::query::WindowKind;
+use crate::testing::solo::Solo;
+use crate::testing::solo::id;
+use crate::testing::solo::view;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Hints;
+use crate::wire::{self};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -87,7 +102,7 @@ impl World {
         let member = |me: &u64| {
             let mut s = Solo::new(*me, layers().into());
             s.install(v.clone());
-            s.event_down(Event::BecomeServer);
+            s.event_down(Event::Membership(MembershipEvent::BecomeServer));
             s
         };
         World {
@@ -194,7 +209,7 @@ impl World {
     }
 
     fn windows(&self, i: usize) -> BTreeMap<Uuid, WindowGauge> {
-        let Some(Answer::Windows(all)) = self.members[i].stack.ask_all(&Query::Windows).pop()
+        let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop()
         else {
             panic!("reliable multicast answers last");
         };
@@ -217,7 +232,7 @@ impl World {
     fn check_nothing_is_kept(&self) {
         for (i, m) in self.members.iter().enumerate() {
             assert!(self.windows(i).values().all(|g| g.messages == 0), "two rounds passed");
-            let Some(Answer::Windows(unicast)) = m.ask(&Query::Windows) else { panic!() };
+            let Some(unicast) = m.ask(|reply| Query::Windows(reply)) else { panic!() };
             let mut sends = unicast.iter().filter(|g| g.kind == WindowKind::UnicastSend);
             assert!(sends.all(|g| g.messages == 0));
         }

@@ -2,15 +2,29 @@
 //! what the application has consumed. Messages to ourselves have no window; they are bounded by what
 //! of them is not consumed.
 
+use crate::FlowEvent;
 use super::super::backlog::Backlog;
-use super::super::intake::{Capacity, Intake, in_window};
-use super::{ReceiveConnection, ReliableUnicast};
-use crate::stack::event::{Outstanding, SendCapacity};
+use super::super::intake::Capacity;
+use super::super::intake::Intake;
+use super::super::intake::in_window;
+use super::ReceiveConnection;
+use super::ReliableUnicast;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Duration;
+use crate::Event;
+use crate::Flow;
+use crate::Group;
+use crate::Message;
+use crate::Pool;
+use crate::Query;
+use crate::SendRefusal;
+use crate::Uuid;
+use crate::View;
+use crate::stack::query::Outstanding;
+use crate::stack::query::SendCapacity;
 use crate::types::capabilities;
-use crate::{
-    Batch, Consumed, Cx, Duration, Event, Flow, Group, Message, Pool, Query, SendRefusal, Uuid,
-    View,
-};
 use alloc::vec::Vec;
 
 /// What bounds all connections of one member.
@@ -37,7 +51,7 @@ impl Bounds {
     }
 
     pub(super) fn start(&mut self, cx: &Cx<'_>) {
-        self.counts_consumption = cx.ask_above(&Query::Credits(Pool::Unicast)).is_none();
+        self.counts_consumption = cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
     }
 
     /// The account of messages of `src`. Those of strangers wait below the application, within a
@@ -206,13 +220,13 @@ impl ReliableUnicast {
     pub(super) fn hear_of_bounds(&mut self, ev: &Event, cx: &mut Cx<'_>) {
         let Some(bounds) = &mut self.bounds else { return };
         match ev {
-            Event::CallsPending(true) => {
+            Event::Flow(FlowEvent::CallsPending(true)) => {
                 for m in self.receives.keys().copied().collect::<Vec<_>>() {
                     self.acknowledge_if_due(m, cx);
                 }
                 self.pump(cx.local(), cx);
             }
-            Event::Withdraw { op, cause } => {
+            Event::Flow(FlowEvent::Withdraw { op, cause }) => {
                 bounds.backlog.withdraw(*op, *cause, only, cx);
                 // The next in its line may be smaller.
                 for m in cx.group().members().to_vec() {

@@ -18,23 +18,48 @@ mod probe;
 mod receive;
 mod send;
 
-pub use config::{Unicast3Config, Unicast4Config, UnicastSettings};
+pub use config::Unicast3Config;
+pub use config::Unicast4Config;
+pub use config::UnicastSettings;
 
+use crate::AckEvent;
+use crate::MembershipEvent;
 use super::backlog::REPORT;
 use super::payload_arena::PayloadArena;
-use super::retransmit::{
-    EARLY, Schedule, Served, TICK, {self},
-};
-use crate::stack::event::{StreamPosition, WindowKind};
+use super::retransmit::EARLY;
+use super::retransmit::Schedule;
+use super::retransmit::Served;
+use super::retransmit::TICK;
+use super::retransmit::{self};
+use crate::Replied;
+use crate::Batch;
+use crate::Consumed;
+use crate::Cx;
+use crate::Dir;
+use crate::Duration;
+use crate::Event;
+use crate::Facility;
+use crate::Flow;
+use crate::Group;
+use crate::Interests;
+use crate::Message;
+use crate::Protocol;
+use crate::Query;
+use crate::Spec;
+use crate::Time;
+use crate::TimerKey;
+use crate::Traffic;
+use crate::Uuid;
+use crate::View;
+use crate::stack::query::StreamPosition;
+use crate::stack::query::WindowKind;
 use crate::types::batch::Marks;
+use crate::wire::Body;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{
-    Body, Flags, Header, ProtId, {self},
-};
-use crate::{
-    Answer, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, Group, Interests, Message,
-    Protocol, Query, Spec, Time, TimerKey, Traffic, Uuid, View,
-};
+use crate::wire::{self};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -293,12 +318,12 @@ impl Protocol for ReliableUnicast {
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::View(v)) => {
+            (Dir::Down, Event::Membership(MembershipEvent::View(v))) => {
                 self.install(v, cx.now);
                 self.bound_by(v, cx);
                 self.repeat_unfinished(v, cx);
             }
-            (Dir::Down, Event::Confirm(Some(peer))) => self.ask_to_confirm(*peer, cx),
+            (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => self.ask_to_confirm(*peer, cx),
             (Dir::Down, other) => self.hear_of_bounds(other, cx),
             (Dir::Up, _) => {}
         }
@@ -322,27 +347,27 @@ impl Protocol for ReliableUnicast {
         self.consumed(what, cx);
     }
 
-    fn answer(&self, q: &Query, group: &Group) -> Option<Answer> {
-        match q {
-            Query::SendCapacity { dest: Some(peer), bytes, .. } => {
-                self.room(*peer, *bytes as u64, group).map(Answer::SendCapacity)
+    fn answer(&self, query: &Query<'_>, group: &Group) -> Option<Replied> {
+        match query {
+            Query::SendCapacity { dest: Some(peer), bytes, reply, .. } => {
+                self.room(*peer, *bytes as u64, group).and_then(|value| reply.send(value))
             }
-            Query::DeliveredUpTo { of, multicast: false } => {
-                self.receives.get(of).map(|c| Answer::Number(c.window.delivered()))
+            Query::DeliveredUpTo { of, multicast: false, reply } => {
+                self.receives.get(of).and_then(|c| reply.send(c.window.delivered()))
             }
-            Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }) => {
-                Some(Answer::Held(self.receives.get(of)?.conn_id != *conn_id))
+            Query::InterruptedAfter(StreamPosition::Unicast { of, conn_id }, reply) => {
+                reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }
-            Query::Unsent => self.unsent().map(Answer::Outstanding),
-            Query::Queued(filter) => filter.answer(self.bounds.as_ref()?.queued(filter.dest?)),
-            Query::Unconfirmed => self.unconfirmed(group).map(Answer::Outstanding),
-            Query::Windows => {
+            Query::Unsent(reply) => self.unsent().and_then(|value| reply.send(value)),
+            Query::Queued(filter, reply) => filter.answer(reply, self.bounds.as_ref()?.queued(filter.dest?)),
+            Query::Unconfirmed(reply) => self.unconfirmed(group).and_then(|value| reply.send(value)),
+            Query::Windows(reply) => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));
                 let receives = self.receives.iter();
                 let receives =
                     receives.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastReceive));
-                Some(Answer::Windows(sends.chain(receives).collect::<Vec<_>>()))
+                reply.send(sends.chain(receives).collect::<Vec<_>>())
             }
             _ => None,
         }

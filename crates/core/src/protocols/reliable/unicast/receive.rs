@@ -1,20 +1,35 @@
 //! The receiving half of a connection: into the window and up in order, acknowledged when enough
 //! came or the round is over, asked for when missing.
 
+use crate::AckEvent;
 use super::super::intake::Intake;
 use super::super::retransmit;
-use super::super::syncs::{
-    Arrivals, Mark, {self},
-};
-use super::super::window::{Limits, Taken, Window};
+use super::super::syncs::Arrivals;
+use super::super::syncs::Mark;
+use super::super::syncs::{self};
+use super::super::window::Limits;
+use super::super::window::Taken;
+use super::super::window::Window;
+use super::ReliableUnicast;
+use super::Standing;
 use super::early_messages::Offered;
+use super::header;
 use super::probe::Probe;
-use super::{ReliableUnicast, Standing, header};
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::DropReason;
+use crate::Duration;
+use crate::Message;
+use crate::Query;
+use crate::Time;
+use crate::Uuid;
 use crate::protocols::gms::holding_cost;
-use crate::stack::event::WindowKind;
+use crate::stack::query::WindowKind;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{Flags, Header, ProtId};
-use crate::{Answer, Batch, Cx, Dir, DropReason, Duration, Event, Message, Query, Time, Uuid};
 use alloc::vec::Vec;
 
 /// What one peer sends us.
@@ -49,7 +64,7 @@ impl ReceiveConnection {
     fn arrived(&mut self, peer: Uuid, mark: Mark, cx: &mut Cx<'_>) {
         self.awaited = true;
         if let Some(id) = self.arrivals.note(mark) {
-            cx.raise(Dir::Up, Event::SyncArrived { from: peer, id });
+            cx.raise(Dir::Up, AckEvent::SyncArrived { from: peer, id });
         }
     }
 }
@@ -170,8 +185,8 @@ impl ReliableUnicast {
         let coming = self.receives.get(&peer).map_or(0, |c| waiting(&c.window));
         let strangers = self.receives.iter().filter(|(m, _)| !cx.is_member(**m));
         let coming_in_all = strangers.map(|(_, c)| waiting(&c.window)).sum();
-        match cx.ask_above(&Query::HoldRoom { from: peer, coming, coming_in_all }) {
-            Some(Answer::Bytes(bytes)) => Room::Bytes(bytes),
+        match cx.ask_above(|reply| Query::HoldRoom { from: peer, coming, coming_in_all, reply }) {
+            Some(bytes) => Room::Bytes(bytes),
             _ => Room::Unlimited,
         }
     }

@@ -202,9 +202,9 @@ fn a_sequencer_that_changes_many_times_loses_and_repeats_nothing() {
 fn a_message_counts_as_unsent_until_it_has_come_back() {
     let mut g = group(2);
     cast(&mut g[1], "b1");
-    assert!(g[1].ask(&Query::Unsent).is_some());
+    assert!(g[1].ask(|reply| Query::Unsent(reply)).is_some());
     exchange(&mut g, none);
-    assert!(g[1].ask(&Query::Unsent).is_none());
+    assert!(g[1].ask(|reply| Query::Unsent(reply)).is_none());
 }
 
 #[test]

@@ -1,10 +1,15 @@
 //! Flow control end to end: what waits is bounded, and who is slow slows the senders down.
 
-use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::Pool;
+use crate::SendRefusal;
+use crate::Uuid;
+use crate::View;
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
 use crate::testing::cluster::Cluster;
 use crate::types::attributes::ByteSize;
-use crate::wire::{Body, Message};
-use crate::{Pool, SendRefusal, Uuid, View};
+use crate::wire::Body;
+use crate::wire::Message;
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::OpId;
-use crate::wire::{Encode, Hints};
+use crate::wire::Encode;
+use crate::wire::Hints;
 
 #[test]
 fn everybody_delivers_in_the_order_of_the_sequencer() {

@@ -4,16 +4,23 @@ mod reference;
 
 mod pressure;
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
 use crate::Digest;
-use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::id;
+use crate::testing::solo::pass_time;
+use crate::testing::solo::view;
 use crate::types::suspensions::Suspension;
-use crate::wire::{
-    Body, SeqnoPair, {self},
-};
+use crate::wire::Body;
+use crate::wire::SeqnoPair;
+use crate::wire::{self};
 use alloc::boxed::Box;
 
-use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::reliable::ReliableMulticast;
 
 fn member_of(me: u64, v: &Arc<View>, config: &StableConfig) -> Solo {
     let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
@@ -21,7 +28,7 @@ fn member_of(me: u64, v: &Arc<View>, config: &StableConfig) -> Solo {
         [Box::new(ReliableMulticast::new(reliable)), Box::new(Stable::new(config.clone()))];
     let mut s = Solo::new(me, layers.into());
     s.install(Arc::clone(v));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
@@ -73,7 +80,7 @@ fn vote(v: &View, d: &[(u64, i64, i64)]) -> wire::Message {
 fn agreed(s: &Solo) -> Option<Digest> {
     let seen = s.below.lock().expect("no test panics while it holds this");
     seen.iter().rev().find_map(|(_, e)| match e {
-        Event::Stable(d) => Some(d.clone()),
+        Event::Stability(StabilityEvent::Stable(d)) => Some(d.clone()),
         _ => None,
     })
 }
@@ -197,7 +204,7 @@ fn a_new_view_begins_a_new_round() {
 fn while_suspended_nobody_reports_or_votes_and_it_ends_by_itself() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
-    a.event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(10)));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
     a.send(payload(10), None);
     a.arrive(2, vote(&v, &[(1, 0, 1), (2, 0, 0)]));
     assert_eq!(gauge(&a, "num_votes"), 0);
@@ -211,12 +218,12 @@ fn reports_go_on_when_the_last_reason_against_them_is_gone() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     let (first, second) = (Suspension::State(id(2)), Suspension::State(id(3)));
-    a.event_down(Event::SuspendStable(first, Duration::from_secs(10)));
-    a.event_down(Event::SuspendStable(second, Duration::from_secs(10)));
-    a.event_down(Event::ResumeStable(first));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(first, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(second, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(first)));
     a.send(payload(10), None);
     assert_eq!(gauge(&a, "num_votes"), 0);
-    a.event_down(Event::ResumeStable(second));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(second)));
     a.send(payload(10), None);
     assert_eq!(gauge(&a, "num_votes"), 1);
 }
@@ -226,8 +233,8 @@ fn resuming_starts_from_scratch() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     a.send(payload(10), None);
-    a.event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(10)));
-    a.event_down(Event::ResumeStable(Suspension::View));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     assert_eq!(gauge(&a, "num_votes"), 0);
     a.send(payload(10), None);
     assert_eq!(gauge(&a, "num_votes"), 1);
@@ -289,7 +296,7 @@ fn with_every_result_lost_memory_stays_bounded_and_then_falls() {
         ];
         let mut s = Solo::new(me, layers.into());
         s.install(Arc::clone(&v));
-        s.event_down(Event::BecomeServer);
+        s.event_down(Event::Membership(MembershipEvent::BecomeServer));
         s
     };
     let mut g: Vec<Solo> = [build(1), build(2)].into();
@@ -313,8 +320,8 @@ fn the_gauge_names_who_holds_back_and_who_is_waited_for() {
     let mut a = member_of(1, &v, &volume(1));
     a.send(payload(1), None);
     a.arrive(2, vote(&v, &[(1, 1, 1), (2, 7, 7), (3, 0, 0)]));
-    let ask = |a: &Solo| match a.ask(&Query::Stability) {
-        Some(Answer::Stability(s)) => s,
+    let ask = |a: &Solo| match a.ask(|reply| Query::Stability(reply)) {
+        Some(s) => s,
         _ => panic!("STABLE answers"),
     };
     assert_eq!(ask(&a).waiting_for, [id(3)]);

@@ -1,16 +1,21 @@
 //! Stability that is lost stops the senders instead of filling memory (BEHAVIOURS B01).
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use crate::SendRefusal;
-use crate::protocols::flow::{MfcConfig, UfcConfig};
-use crate::protocols::reliable::{
-    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
-};
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::flow::UfcConfig;
+use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::ReliableUnicast;
+use crate::protocols::reliable::Unicast3Config;
 use crate::protocols::stable::*;
-use crate::stack::event::{WindowGauge, WindowKind};
-use crate::testing::cluster::{Cluster, tagged};
-use crate::wire::{
-    Body, {self},
-};
+use crate::stack::query::WindowGauge;
+use crate::stack::query::WindowKind;
+use crate::testing::cluster::Cluster;
+use crate::testing::cluster::tagged;
+use crate::wire::Body;
+use crate::wire::{self};
 use alloc::boxed::Box;
 
 const ROUND: u64 = 20_000;
@@ -43,7 +48,7 @@ fn trio() -> Cluster {
     let ids = (1..=3).map(tagged).collect();
     let mut c = Cluster::over(&below, ids, &mfc, &UfcConfig::default(), 60_000);
     for m in &mut c.members {
-        m.event_down(Event::BecomeServer);
+        m.event_down(Event::Membership(MembershipEvent::BecomeServer));
     }
     c
 }
@@ -70,8 +75,8 @@ fn lose_stability(c: &mut Cluster) {
 
 /// Bytes of multicasts that `i` holds.
 fn held(c: &Cluster, i: usize) -> u64 {
-    let answers = c.members[i].ask(&Query::Windows);
-    let Some(Answer::Windows(list)) = answers else { panic!("the windows answer") };
+    let answers = c.members[i].ask(|reply| Query::Windows(reply));
+    let Some(list) = answers else { panic!("the windows answer") };
     let multicast = |g: &&WindowGauge| g.kind == WindowKind::Multicast;
     list.iter().filter(multicast).map(|g| g.bytes).sum()
 }
@@ -168,13 +173,13 @@ fn a_report_that_falls_into_a_suspension_is_made_after_it() {
     let mut c = trio();
     // No report of another member reminds the coordinator of its own.
     c.lose = Box::new(|_, _, m| kind(m).is_some());
-    c.members[0].event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(60)));
+    c.members[0].event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(60))));
     for _ in 0..200 {
         c.cast(0, 1000, 1);
     }
     c.run(Duration::from_millis(900));
     assert_eq!(c.gauge(0, "STABLE", "stable_sent"), 0);
-    c.members[0].event_down(Event::ResumeStable(Suspension::View));
+    c.members[0].event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     c.run(Duration::from_millis(200));
     assert_eq!(c.gauge(0, "STABLE", "stable_sent"), 1);
 }

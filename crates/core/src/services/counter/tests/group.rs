@@ -1,5 +1,6 @@
 //! Members with COUNTER on a network without delay, with everything lost that a test names.
 
+use crate::MembershipEvent;
 use super::*;
 
 pub(super) type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
@@ -124,7 +125,7 @@ impl Group {
         let claim =
             PrimaryClaim { primary_status, until, minority: Minority::Report, is_first: false };
         self.members[i].stack.inject_change(GroupChange::Primary(claim));
-        self.members[i].event_up(Event::Primary(primary_status));
+        self.members[i].event_up(Event::Membership(MembershipEvent::Primary(primary_status)));
     }
 
     pub(super) fn gauge(&self, i: usize, name: &str) -> u64 {

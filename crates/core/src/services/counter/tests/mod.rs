@@ -2,17 +2,38 @@
 
 mod group;
 
-use super::payload::{Copy, OwnPayload, Step};
-use super::table::{Change, State, Table};
+use super::payload::Copy;
+use super::payload::OwnPayload;
+use super::payload::Step;
+use super::table::Change;
+use super::table::State;
+use super::table::Table;
 use super::*;
-use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::AppEvent;
+use crate::Command;
+use crate::GroupChange;
+use crate::OpResult;
+use crate::PrimaryClaim;
+use crate::Time;
+use crate::View;
+use crate::ViewId;
+use crate::protocols::admission::Admission;
+use crate::protocols::admission::AdmissionConfig;
 use crate::protocols::primary::Minority;
-use crate::testing::solo::{Solo, exchange, id, pass_time};
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::id;
+use crate::testing::solo::pass_time;
 use crate::types::capabilities;
-use crate::wire::{
-    Body, CounterAsk, CounterOwner, Encode, Flags, Header, Message, NamedCounter, {self},
-};
-use crate::{AppEvent, Command, GroupChange, OpResult, PrimaryClaim, Time, View, ViewId};
+use crate::wire::Body;
+use crate::wire::CounterAsk;
+use crate::wire::CounterOwner;
+use crate::wire::Encode;
+use crate::wire::Flags;
+use crate::wire::Header;
+use crate::wire::Message;
+use crate::wire::NamedCounter;
+use crate::wire::{self};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use group::Group;

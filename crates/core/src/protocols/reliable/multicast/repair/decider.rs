@@ -1,17 +1,23 @@
 //! The part of the decider: it waits for the reports, fetches what it lacks, and decides when it
 //! depends on nobody any more.
 
+use crate::FlushEvent;
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
-use super::decision::{
-    Heard, {self},
-};
-use super::payload::{Cut, Holding, Report};
-use super::{MISSES_VIEW, PATIENCE, Step};
+use super::MISSES_VIEW;
+use super::PATIENCE;
+use super::Step;
+use super::decision::Heard;
+use super::decision::{self};
+use super::payload::Cut;
+use super::payload::Holding;
+use super::payload::Report;
+use crate::Cx;
+use crate::Dir;
+use crate::Uuid;
 use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
-use crate::{Cx, Dir, Event, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -32,7 +38,7 @@ impl ReliableMulticast {
         if !silent.is_empty() && run.collects_until(local).is_none_or(|until| cx.now < until) {
             if cx.now.since(run.view_sent_at) >= MISSES_VIEW {
                 run.view_sent_at = cx.now;
-                cx.raise(Dir::Up, Event::MissesView(silent));
+                cx.raise(Dir::Up, FlushEvent::MissesView(silent));
             }
             return;
         }

@@ -2,8 +2,8 @@
 //! their last messages everybody delivers, and give each other what is missing. The original sender
 //! cannot be asked any more; what anybody kept, all get.
 //!
-//! GMS hands down the accepted view ([`Event::Freeze`](crate::Event::Freeze)) and installs it when it
-//! hears [`Event::Repaired`](crate::Event::Repaired). In between nothing of the excluded members is
+//! GMS hands down the accepted view ([`FlushEvent::Freeze`](crate::FlushEvent::Freeze)) and installs it when it
+//! hears [`FlushEvent::Repaired`](crate::FlushEvent::Repaired). In between nothing of the excluded members is
 //! accepted but what survivors send again. One survivor decides, the first of the view that knows
 //! this protocol: the others report what they hold, it collects the union, fetches what it lacks
 //! itself, and answers each report with the missing messages and the decision. Whoever has a decision
@@ -32,22 +32,37 @@ mod synchrony;
 #[cfg(test)]
 mod tests;
 
-use super::{ReliableMulticast, Sender};
+use crate::FlushEvent;
+use super::ReliableMulticast;
+use super::Sender;
+use crate::AppEvent;
+use crate::Batch;
+use crate::Cx;
+use crate::Dir;
+use crate::Duration;
+use crate::Event;
+use crate::Group;
+use crate::Query;
+use crate::Time;
+use crate::TimerKey;
+use crate::Trace;
+use crate::Uuid;
+use crate::View;
+use crate::ViewId;
 use crate::types::capabilities;
 use crate::wire::Flags;
-use crate::{
-    Answer, AppEvent, Batch, Cx, Dir, Duration, Event, Group, Query, Time, TimerKey, Trace, Uuid,
-    View, ViewId,
-};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
+pub(crate) use payload::Cut;
+pub(crate) use payload::Holding;
 use payload::Report;
-pub(crate) use payload::{Cut, Holding};
 pub(crate) use ranges::Ranges;
 use ranges::after;
-use synchrony::{Gate, Synchrony};
+use synchrony::Gate;
+use synchrony::Synchrony;
 
 /// While a view waits: reports and requests are repeated.
 pub(super) const REPAIR: TimerKey = TimerKey(5);
@@ -347,7 +362,7 @@ impl ReliableMulticast {
             }
             let window = &mut frozen.sender.window;
             // What only members of JGroups have got of a sequencer they do not forward again, though they stay.
-            let ordered = matches!(cx.ask_above(&Query::Sequencer), Some(Answer::Members(m)) if m.contains(of));
+            let ordered = cx.ask_above(|reply| Query::Sequencer(reply)) == Some(Some(*of));
             let (own, repairs) =
                 (window.holding(*of, None), capabilities::repairs_tails(cx.local()));
             let differs = if repairs { own.exceeds(cut) } else { !own.has_delivered(cut) };
@@ -382,7 +397,7 @@ impl ReliableMulticast {
         self.repair.holds_for(run.view.id);
         self.answer_those_who_wait(run.view.id, cx);
         cx.trace(|| Trace::TailRepair { view: run.view.id, step: "repaired" });
-        cx.raise(Dir::Up, Event::Repaired { view: run.view.id, agreed });
+        cx.raise(Dir::Up, FlushEvent::Repaired { view: run.view.id, agreed });
     }
 
     /// Nobody decided in time.

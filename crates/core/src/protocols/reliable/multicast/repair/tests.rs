@@ -1,13 +1,28 @@
 //! What travels, what hostile bytes do, and who is told what.
 
-use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
+use crate::FlushEvent;
+use crate::MembershipEvent;
+use super::payload::Arrived;
+use super::payload::Boundary;
+use super::payload::Commit;
+use super::payload::Cut;
+use super::payload::Holding;
+use super::payload::Own;
+use super::payload::Report;
 use super::ranges::Ranges;
 use super::*;
+use crate::Message;
+use crate::Protocol;
+use crate::Query;
 use crate::protocols::reliable::Nakack2Config;
-use crate::testing::solo::{Probe, Solo};
+use crate::testing::solo::Probe;
+use crate::testing::solo::Solo;
+use crate::wire::Body;
+use crate::wire::Decode;
+use crate::wire::Encode;
+use crate::wire::Header;
+use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{Body, Decode, Encode, Header, ProtId};
-use crate::{Answer, Message, Protocol, Query};
 use alloc::boxed::Box;
 
 fn report() -> Report {
@@ -94,7 +109,7 @@ fn member_two() -> Solo {
     ];
     let mut s = Solo::topped(2, survivor(2), layers.into());
     s.install(view(1, 1, &[1, 2, 3, 9]));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     let header = Header::NakAck(NakAckHeader::Msg(1));
     let m = crate::wire::Message::multicast(Body::bytes("x")).with_header(ProtId::NAKACK2, header);
     from(&mut s, 9, m);
@@ -128,7 +143,7 @@ fn decisions(s: &mut Solo) -> Vec<Commit> {
 fn a_decision_is_told_to_those_who_wait_for_the_same_view() {
     let mut s = member_two();
     let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Freeze { view: Arc::clone(&ours), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
     asks(&mut s, &ours);
     assert_eq!(decisions(&mut s).len(), 1);
 }
@@ -137,7 +152,7 @@ fn a_decision_is_told_to_those_who_wait_for_the_same_view() {
 fn a_decision_is_not_told_to_those_who_wait_for_the_view_of_another_part_of_the_group() {
     let mut s = member_two();
     let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Freeze { view: Arc::clone(&ours), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
     s.run(PATIENCE);
     s.install(ours);
     asks(&mut s, &view(2, 1, &[1, 2, 3]));
@@ -148,7 +163,7 @@ fn a_decision_is_not_told_to_those_who_wait_for_the_view_of_another_part_of_the_
 fn who_waits_for_a_view_that_is_not_known_here_yet_is_told_when_it_is_installed() {
     let mut s = member_two();
     let (first, second) = (view(2, 2, &[2, 3]), view(3, 2, &[2, 3, 4]));
-    s.event_down(Event::Freeze { view: Arc::clone(&first), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&first), synchronous: None }));
     s.run(PATIENCE);
     s.install(first);
     asks(&mut s, &second);
@@ -161,7 +176,7 @@ fn who_waits_for_a_view_that_is_not_known_here_yet_is_told_when_it_is_installed(
 fn a_decision_without_a_survivor_says_so_to_all_who_act_on_it() {
     let mut s = member_two();
     let ours = view(2, 2, &[2, 3]);
-    s.event_down(Event::Freeze { view: Arc::clone(&ours), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: Arc::clone(&ours), synchronous: None }));
     s.run(PATIENCE);
     s.install(Arc::clone(&ours));
     asks(&mut s, &ours);
@@ -172,23 +187,23 @@ fn a_decision_without_a_survivor_says_so_to_all_who_act_on_it() {
 #[test]
 fn a_member_that_the_replacing_view_brings_back_goes_on_where_it_was() {
     let mut s = member_two();
-    s.event_down(Event::Freeze { view: view(2, 1, &[1, 2, 3]), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: view(2, 1, &[1, 2, 3]), synchronous: None }));
     s.install(view(3, 1, &[1, 2, 3, 9]));
-    let digest = s.ask(&Query::DigestOf(survivor(9)));
-    let Some(Answer::Digest(d)) = digest else { panic!("the layer answers") };
+    let digest = s.ask(|reply| Query::DigestOf(survivor(9), reply));
+    let Some(d) = digest else { panic!("the layer answers") };
     assert_eq!(d.iter().map(|(_, p)| p.delivered).collect::<Vec<_>>(), [1]);
 }
 
 #[test]
 fn who_is_left_alone_by_the_replacing_view_asks_nobody_about_the_tail_later() {
     let mut s = member_two();
-    s.event_down(Event::Freeze { view: view(2, 2, &[2, 3]), synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: view(2, 2, &[2, 3]), synchronous: None }));
     s.install(view(3, 2, &[2]));
     s.install(view(4, 2, &[2, 4, 5]));
     // 4 coordinates the next view, and decides; it never knew 9.
     let next = view(5, 4, &[4, 2]);
     s.sent();
-    s.event_down(Event::Freeze { view: next, synchronous: None });
+    s.event_down(Event::Flush(FlushEvent::Freeze { view: next, synchronous: None }));
     let ours = s.sent().into_iter().map(Message::from).filter(payload::is_ours);
     let reports = ours.filter_map(|m| match payload::read(&m) {
         Some(Arrived::Report(_, r)) => Some(r),

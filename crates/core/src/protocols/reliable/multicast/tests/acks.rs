@@ -1,10 +1,17 @@
 //! NAKACK4: acknowledgements empty the sender's window and make it wait (S0-1, S0-16, S0-20).
 
+use crate::FlowEvent;
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
-use crate::stack::event::SendCapacity;
+use crate::Command;
+use crate::Consumed;
+use crate::OpId;
+use crate::OpResult;
+use crate::SendRefusal;
+use crate::stack::query::SendCapacity;
 use crate::testing::cluster::tagged;
 use crate::types::suspensions::Suspension;
-use crate::{Command, Consumed, OpId, OpResult, SendRefusal};
 
 fn config() -> Nakack4Config {
     Nakack4Config { capacity: 8, ack_threshold: 2, use_mcast_xmit: false, ..Default::default() }
@@ -14,7 +21,7 @@ fn new_member(me: u64, all: &[u64], config: Nakack4Config) -> Solo {
     let layer = Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>;
     let mut s = Solo::new(me, [layer].into());
     s.install(view(1, all));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
@@ -83,8 +90,8 @@ fn sender(n: i64) -> Solo {
 }
 
 fn room(s: &Solo) -> SendCapacity {
-    match s.ask(&Query::SendCapacity { dest: None, oob: false, bytes: 1 }) {
-        Some(Answer::SendCapacity(r)) => r,
+    match s.ask(|reply| Query::SendCapacity { dest: None, oob: false, bytes: 1, reply }) {
+        Some(r) => r,
         other => panic!("{other:?}"),
     }
 }
@@ -259,7 +266,7 @@ fn a_message_that_must_not_wait_is_refused_with_the_reason() {
 fn a_waiting_message_can_be_taken_back() {
     let mut a = sender(10);
     a.sent();
-    a.event_down(Event::Withdraw { op: OpId(9), cause: crate::Withdrawal::Expired });
+    a.event_down(Event::Flow(FlowEvent::Withdraw { op: OpId(9), cause: crate::Withdrawal::Expired }));
     let told = a.told();
     let not_sent = |ev: &AppEvent| {
         matches!(ev, AppEvent::Resolved { op: OpId(9), result: OpResult::Refused(SendRefusal::NotSent { by }) }
@@ -287,7 +294,7 @@ fn a_call_that_waits_is_given_one_window_ahead() {
     }
     b.sent();
     b.stack.inject_change(crate::GroupChange::CallsPending(true));
-    b.event_down(Event::CallsPending(true));
+    b.event_down(Event::Flow(FlowEvent::CallsPending(true)));
     assert_eq!(acks(&b.sent()), [8]);
     for n in 9..=16 {
         b.arrive(1, msg(n));
@@ -340,14 +347,14 @@ fn a_lost_message_is_asked_of_its_sender_alone() {
 #[test]
 fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
     let mut a = sender(2);
-    a.event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(10)));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
     a.arrive(2, ack(2));
     a.arrive_all(2, (1..=4).map(msg));
     consume_all(&mut a);
     a.run(ROUND * 2);
     assert!(acks(&a.sent()).is_empty());
     assert_eq!(windows(&a, 1).messages, 2);
-    a.event_down(Event::ResumeStable(Suspension::View));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     assert_eq!(windows(&a, 1).messages, 0);
     assert_eq!(acks(&a.sent()), [4]);
 }
@@ -355,19 +362,19 @@ fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
 #[test]
 fn a_view_that_all_have_does_not_end_the_suspension_of_a_merge() {
     let mut a = sender(2);
-    a.event_down(Event::SuspendStable(Suspension::Merge, Duration::from_secs(10)));
-    a.event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(4)));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::Merge, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(4))));
     a.arrive(2, ack(2));
-    a.event_down(Event::ResumeStable(Suspension::View));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     assert_eq!(windows(&a, 1).messages, 2);
-    a.event_down(Event::ResumeStable(Suspension::Merge));
+    a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::Merge)));
     assert_eq!(windows(&a, 1).messages, 0);
 }
 
 #[test]
 fn a_suspension_that_nobody_ends_ends_by_itself() {
     let mut a = sender(9);
-    a.event_down(Event::SuspendStable(Suspension::View, Duration::from_secs(10)));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
     a.arrive(2, ack(8));
     a.sent();
     a.run(Duration::from_secs(12));
@@ -417,9 +424,9 @@ fn own_messages_without_a_copy_count_as_consumed() {
 fn a_joiner_acknowledges_from_its_digest_on() {
     let layer = Box::new(ReliableMulticast::new(config())) as Box<dyn Protocol>;
     let mut b = Solo::new(2, [layer].into());
-    b.event_down(Event::SetDigest(pairs(&[(1, 5, 5), (2, 0, 0)])));
+    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (2, 0, 0)]))));
     b.install(view(2, &[1, 2]));
-    b.event_down(Event::BecomeServer);
+    b.event_down(Event::Membership(MembershipEvent::BecomeServer));
     b.arrive(1, msg(5));
     b.arrive(1, msg(6));
     consume_all(&mut b);

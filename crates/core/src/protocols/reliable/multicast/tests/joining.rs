@@ -1,5 +1,7 @@
 //! R07, R08, R09: joining, leaving, coming back, merging: which windows exist and where they begin.
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
 
 fn newcomer(me: u64) -> Solo {
@@ -13,9 +15,9 @@ fn early_multicasts_wait_for_the_end_of_the_join_and_the_digest_decides() {
         c.arrive(1, numbered(n, text(&n.to_string())));
     }
     assert!(heard(&mut c).is_empty());
-    c.event_down(Event::SetDigest(pairs(&[(1, 5, 5), (3, 0, 0)])));
+    c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 5), (3, 0, 0)]))));
     c.install(view(2, &[1, 3]));
-    c.event_down(Event::BecomeServer);
+    c.event_down(Event::Membership(MembershipEvent::BecomeServer));
     assert_eq!(heard(&mut c), ["6", "7"]);
 }
 
@@ -27,16 +29,16 @@ fn at_most_so_many_multicasts_of_a_sender_wait() {
     }
     assert_eq!(c.stack.dropped(DropReason::OverLimit), 1);
     c.install(view(2, &[1, 3]));
-    c.event_down(Event::BecomeServer);
+    c.event_down(Event::Membership(MembershipEvent::BecomeServer));
     assert_eq!(heard(&mut c).len(), 50);
 }
 
 #[test]
 fn what_the_digest_knows_beyond_what_was_delivered_is_asked_for() {
     let mut c = newcomer(3);
-    c.event_down(Event::SetDigest(pairs(&[(1, 5, 7)])));
+    c.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 5, 7)]))));
     c.install(view(2, &[1, 3]));
-    c.event_down(Event::BecomeServer);
+    c.event_down(Event::Membership(MembershipEvent::BecomeServer));
     c.run(MS * 10);
     let lists: Vec<i64> = c
         .sent()
@@ -50,7 +52,7 @@ fn what_the_digest_knows_beyond_what_was_delivered_is_asked_for() {
 #[test]
 fn a_coordinator_prepares_for_joiners_before_the_view_is_installed() {
     let mut a = member(1, &[1], tcp());
-    a.event_down(Event::PendingView(view(2, &[1, 3])));
+    a.event_down(Event::Membership(MembershipEvent::PendingView(view(2, &[1, 3]))));
     a.arrive(3, numbered(1, text("early")));
     assert_eq!(heard(&mut a), ["early"]);
 }
@@ -93,9 +95,9 @@ fn an_endpoint_that_reconnects_starts_from_one_and_everything_arrives() {
             g[0].stack.submit(now, crate::Command::Connect { cluster });
             let v = view(10 * generation + 1, &[2, 1]);
             let two = windows(&g[1], 2).delivered;
-            g[0].event_down(Event::SetDigest(pairs(&[(2, two, two), (1, 0, 0)])));
+            g[0].event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(2, two, two), (1, 0, 0)]))));
             g.iter_mut().for_each(|m| m.install(v.clone()));
-            g[0].event_down(Event::BecomeServer);
+            g[0].event_down(Event::Membership(MembershipEvent::BecomeServer));
         }
         for n in 1..=10 {
             g[0].send(text(&n.to_string()), None);
@@ -114,12 +116,12 @@ fn a_merge_digest_moves_windows_forward_and_never_back_and_never_our_own() {
     for n in 1..=3 {
         b.arrive(1, numbered(n, text("")));
     }
-    b.event_down(Event::MergeDigest(pairs(&[(1, 2, 2), (2, 70, 70), (3, 9, 9)])));
+    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[(1, 2, 2), (2, 70, 70), (3, 9, 9)]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 3).delivered), (3, 9));
     assert_eq!(windows(&b, 2).received, 1);
-    b.event_down(Event::MergeDigest(pairs(&[(1, 8, 8)])));
+    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[(1, 8, 8)]))));
     assert_eq!(windows(&b, 1).delivered, 8);
-    b.event_down(Event::OverwriteDigest(pairs(&[(1, 4, 4), (2, 70, 70)])));
+    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(pairs(&[(1, 4, 4), (2, 70, 70)]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 2).received), (4, 1));
 }
 
@@ -127,7 +129,7 @@ fn a_merge_digest_moves_windows_forward_and_never_back_and_never_our_own() {
 fn what_a_merge_shows_to_be_missing_is_asked_for_without_moving_the_window() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::SentSoFar(pairs(&[(1, 4, 4), (3, 9, 9)])));
+    b.event_down(Event::Stability(StabilityEvent::SentSoFar(pairs(&[(1, 4, 4), (3, 9, 9)]))));
     assert_eq!((windows(&b, 1).delivered, gauge(&b, "xmit_table_missing_messages")), (1, 3));
 }
 
@@ -135,7 +137,7 @@ fn what_a_merge_shows_to_be_missing_is_asked_for_without_moving_the_window() {
 fn a_set_digest_creates_what_is_missing_only() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::SetDigest(pairs(&[(1, 0, 0), (3, 4, 4), (2, 9, 9)])));
+    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 0, 0), (3, 4, 4), (2, 9, 9)]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 3).delivered), (1, 4));
     assert_eq!(windows(&b, 2).delivered, 0);
 }
@@ -145,9 +147,9 @@ fn the_digest_names_the_members_in_view_order() {
     let mut b = member(2, &[3, 1, 2], tcp());
     b.send(text("x"), None);
     b.arrive(3, numbered(2, text("")));
-    let Some(Answer::Digest(d)) = b.ask(&Query::Digest) else { panic!("it has a digest") };
+    let Some(d) = b.ask(|reply| Query::Digest(reply)) else { panic!("it has a digest") };
     assert_eq!(d, pairs(&[(3, 0, 2), (1, 0, 0), (2, 1, 1)]));
-    let Some(Answer::Digest(one)) = b.ask(&Query::DigestOf(id(2))) else { panic!("one entry") };
+    let Some(one) = b.ask(|reply| Query::DigestOf(id(2), reply)) else { panic!("one entry") };
     assert_eq!(one, pairs(&[(2, 1, 1)]));
 }
 

@@ -1,5 +1,8 @@
 //! R01, R05, S1-3, S1-4: whatever is lost is repaired, in time, and then the wire is quiet.
 
+use crate::AckEvent;
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
 
 /// Loses the first `n` messages for which `what` holds.
@@ -48,7 +51,7 @@ fn tagged_group(n: u64) -> Vec<Solo> {
         let probe = Box::new(crate::testing::solo::Probe(Default::default()));
         let mut s = Solo::topped(seed, *local, [layer, probe].into());
         s.install(view.clone());
-        s.event_down(Event::BecomeServer);
+        s.event_down(Event::Membership(MembershipEvent::BecomeServer));
         s
     };
     (1..).zip(&ids).map(member).collect()
@@ -69,7 +72,7 @@ fn a_last_number_is_announced_at_once_when_somebody_owes_an_answer() {
     let mut g = group(&[1, 2], &tcp());
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 5 + ROUND / 4, |_, _, _| true);
-    g[0].event_down(Event::Unacknowledged([id(2)].into()));
+    g[0].event_down(Event::Ack(AckEvent::Unacknowledged([id(2)].into())));
     pass_time(&mut g, ROUND / 4, |_, _, _| false);
     assert_eq!(heard(&mut g[1]), ["x"]);
 }
@@ -97,7 +100,7 @@ fn with_jgroups_members_the_wire_is_quiet_once_the_message_is_stable() {
     let mut g = group(&[1, 2, 3], &tcp());
     g[0].send(text("x"), None);
     pass_time(&mut g, ROUND * 4, |_, _, _| false);
-    g[0].event_down(Event::Stable(pairs(&[(1, 1, 1)])));
+    g[0].event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 1, 1)]))));
     assert_quiet(&mut g);
 }
 
@@ -205,10 +208,10 @@ fn without_announcements_stability_tells_of_a_lost_last_message_a_round_late() {
     g[0].send(text("x"), None);
     exchange(&mut g, |_, _, _| true);
     let stable = pairs(&[(1, 0, 1), (2, 0, 0)]);
-    g[1].event_down(Event::Stable(stable.clone()));
+    g[1].event_down(Event::Stability(StabilityEvent::Stable(stable.clone())));
     pass_time(&mut g, ROUND, |_, _, _| false);
     assert!(heard(&mut g[1]).is_empty(), "it may still be on its way");
-    g[1].event_down(Event::Stable(stable));
+    g[1].event_down(Event::Stability(StabilityEvent::Stable(stable)));
     pass_time(&mut g, MS * 10, |_, _, _| false);
     assert_eq!(heard(&mut g[1]), ["x"]);
 }

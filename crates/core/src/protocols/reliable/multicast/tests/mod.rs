@@ -1,15 +1,28 @@
 //! Reliable multicast between small stacks: loss, order, joining, leaving, stability.
 
+use crate::MembershipEvent;
 use super::*;
-use crate::stack::event::WindowGauge;
-use crate::testing::solo::{Solo, exchange, id, pass_time, view};
-use crate::types::attributes::{Attributes, ByteSize};
-use crate::wire::{
-    Address, Body, ProtId, SeqnoPair, {self},
-};
-use crate::{AppEvent, Digest, DropReason, Duration, Time};
+use crate::AppEvent;
+use crate::Digest;
+use crate::DropReason;
+use crate::Duration;
+use crate::Time;
+use crate::stack::query::WindowGauge;
+use crate::testing::solo::Solo;
+use crate::testing::solo::exchange;
+use crate::testing::solo::id;
+use crate::testing::solo::pass_time;
+use crate::testing::solo::view;
+use crate::types::attributes::Attributes;
+use crate::types::attributes::ByteSize;
+use crate::wire::Address;
+use crate::wire::Body;
+use crate::wire::ProtId;
+use crate::wire::SeqnoPair;
+use crate::wire::{self};
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 mod acks;
@@ -30,7 +43,7 @@ fn member(me: u64, all: &[u64], config: Nakack2Config) -> Solo {
     let mut s =
         Solo::new(me, [Box::new(ReliableMulticast::new(config)) as Box<dyn Protocol>].into());
     s.install(view(1, all));
-    s.event_down(Event::BecomeServer);
+    s.event_down(Event::Membership(MembershipEvent::BecomeServer));
     s
 }
 
@@ -83,7 +96,7 @@ fn pairs(list: &[(u64, i64, i64)]) -> Digest {
 }
 
 fn windows(s: &Solo, of: u64) -> WindowGauge {
-    let Some(Answer::Windows(all)) = s.ask(&Query::Windows) else { panic!("it has windows") };
+    let Some(all) = s.ask(|reply| Query::Windows(reply)) else { panic!("it has windows") };
     *all.iter().find(|w| w.peer == id(of)).expect("the member has a window")
 }
 

@@ -1,7 +1,10 @@
 //! R04, R12, R19: exactly once, order only among ordered messages, by every path.
 
+use crate::MembershipEvent;
+use crate::StabilityEvent;
 use super::*;
-use crate::protocols::faults::{Discard, DiscardConfig};
+use crate::protocols::faults::Discard;
+use crate::protocols::faults::DiscardConfig;
 
 /// All orders of `items`.
 fn orders(items: &[i64]) -> Vec<Vec<i64>> {
@@ -88,7 +91,7 @@ fn messages_without_loopback_count_as_delivered_at_once() {
     }
     assert_eq!(heard(&mut a), expected);
     assert_eq!(windows(&a, 1).delivered, 200);
-    a.event_down(Event::Stable(pairs(&[(1, 200, 200), (2, 0, 0)])));
+    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 200, 200), (2, 0, 0)]))));
     assert_eq!((windows(&a, 1).messages, windows(&a, 1).bytes), (0, 0));
 }
 
@@ -99,7 +102,7 @@ fn an_own_copy_that_never_came_back_is_delivered_from_the_window() {
         [Box::new(Discard::new(config)), Box::new(ReliableMulticast::new(tcp()))];
     let mut a = Solo::new(1, layers.into());
     a.install(view(1, &[1, 2]));
-    a.event_down(Event::BecomeServer);
+    a.event_down(Event::Membership(MembershipEvent::BecomeServer));
     a.send(text("x"), None);
     a.run(MS * 30);
     assert_eq!(heard(&mut a), ["x"]);

@@ -1,5 +1,6 @@
 //! S0-21, S0-22, G1: everybody keeps what is not stable, and nothing else.
 
+use crate::StabilityEvent;
 use super::*;
 
 #[test]
@@ -28,7 +29,7 @@ fn stability_empties_every_window() {
     }
     exchange(&mut g, |_, _, _| false);
     for m in &mut g {
-        m.event_down(Event::Stable(pairs(&[(1, 100, 100), (2, 0, 0)])));
+        m.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 100, 100), (2, 0, 0)]))));
         assert_eq!((gauge(m, "num_kept_messages"), gauge(m, "size_of_all_messages")), (0, 0));
     }
 }
@@ -39,7 +40,7 @@ fn nothing_is_purged_above_what_this_member_delivered() {
     for n in [1, 2, 4] {
         b.arrive(1, numbered(n, text("")));
     }
-    b.event_down(Event::Stable(pairs(&[(1, 4, 4), (2, 0, 0)])));
+    b.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 4, 4), (2, 0, 0)]))));
     assert_eq!((windows(&b, 1).low, windows(&b, 1).messages), (2, 1));
     b.arrive(1, numbered(3, text("3")));
     assert_eq!(windows(&b, 1).delivered, 4);
@@ -49,7 +50,7 @@ fn nothing_is_purged_above_what_this_member_delivered() {
 fn a_request_for_what_is_stable_is_counted_and_not_answered() {
     let mut a = member(1, &[1, 2], tcp());
     a.send(text("x"), None);
-    a.event_down(Event::Stable(pairs(&[(1, 1, 1), (2, 0, 0)])));
+    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 1, 1), (2, 0, 0)]))));
     a.sent();
     let list: wire::SeqnoList = [1].into_iter().collect();
     let header = Header::NakAck(NakAckHeader::XmitReq(Some(id(1).into())));
@@ -85,6 +86,6 @@ fn the_mutant_purges_what_is_not_stable() {
     let mut a = member(1, &[1, 2], tcp());
     a.stack.enable_mutant(crate::stack::mutants::Mutant::WindowPurgedTooEarly);
     a.send(text("x"), None);
-    a.event_down(Event::Stable(pairs(&[(1, 0, 1), (2, 0, 0)])));
+    a.event_down(Event::Stability(StabilityEvent::Stable(pairs(&[(1, 0, 1), (2, 0, 0)]))));
     assert_eq!(windows(&a, 1).messages, 0);
 }

@@ -1,8 +1,12 @@
 //! UNICAST4: the window to each member is bounded, and what was consumed is acknowledged (S0-1).
 
 use super::*;
-use crate::stack::event::SendCapacity;
-use crate::{AppEvent, Command, OpId, OpResult, SendRefusal};
+use crate::AppEvent;
+use crate::Command;
+use crate::OpId;
+use crate::OpResult;
+use crate::SendRefusal;
+use crate::stack::query::SendCapacity;
 
 fn config() -> Unicast4Config {
     Unicast4Config { capacity: 4, ack_threshold: 2, ..Default::default() }
@@ -107,8 +111,8 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
     let mut a = sender(6);
     a.send(text(3, "other"), None);
     assert_eq!(seqnos(&a.sent()), [1, 2, 3, 4, 1]);
-    let room = match a.ask(&Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1 }) {
-        Some(Answer::SendCapacity(r)) => r,
+    let room = match a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply }) {
+        Some(r) => r,
         other => panic!("{other:?}"),
     };
     assert_eq!((room.immediate, room.limited_by), (false, [id(2)].into()));
@@ -123,8 +127,8 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
 #[test]
 fn a_window_with_room_says_so() {
     let a = sender(0);
-    let Some(Answer::SendCapacity(SendCapacity { immediate, line_open, .. })) =
-        a.ask(&Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1 })
+    let Some(SendCapacity { immediate, line_open, .. }) =
+        a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply })
     else {
         panic!("it answers");
     };
