@@ -1,4 +1,5 @@
-//! Packets; the checks are in `rgroups_wire::fuzzing`, which the ordinary tests run too.
+//! Fuzzes packet decoding. The checks are in `rgroups_wire::fuzzing`, shared with the regular
+//! tests.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| rgroups_wire::fuzzing::frame(data));

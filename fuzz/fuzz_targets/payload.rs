@@ -1,4 +1,5 @@
-//! The payloads of protocol messages; the checks are in `rgroups_wire::fuzzing`, which the ordinary tests run too.
+//! Fuzzes the decoding of protocol payloads. The checks are in `rgroups_wire::fuzzing`, shared with
+//! the regular tests.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| rgroups_wire::fuzzing::payload(data));

@@ -1,4 +1,5 @@
-//! TCP streams, cut into chunks; the checks are in `rgroups_wire::fuzzing`, which the ordinary tests run too.
+//! Fuzzes the decoding of chunked TCP streams. The checks are in `rgroups_wire::fuzzing`, shared
+//! with the regular tests.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| rgroups_wire::fuzzing::tcp_stream(data));

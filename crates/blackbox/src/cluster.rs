@@ -1,26 +1,17 @@
 //! The member processes of a run, and their history so far.
 
-use crate::history::History;
-use crate::history::MemberLog;
-use crate::member::Command;
-use crate::member::Setup;
-use crate::network::HOSTS;
-use crate::network::Network;
+use crate::history::{History, MemberLog};
+use crate::member::{Command, Setup};
+use crate::network::{HOSTS, Network};
 use crate::record;
 use crate::scenario::Scenario;
 use anyhow::Result;
-use rustix::process::Pid;
-use rustix::process::Signal;
-use rustix::process::kill_process;
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
-use std::io::Read;
-use std::io::Write;
-use std::path::Path;
-use std::path::PathBuf;
-use std::process::Child;
-use std::process::Stdio;
-use std::time::Duration;
-use std::time::Instant;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

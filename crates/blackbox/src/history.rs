@@ -1,22 +1,10 @@
 //! The logs of all members of a run, indexed for the checker.
 
-use crate::record::Call;
-use crate::record::CallId;
-use crate::record::CallResult;
-use crate::record::MemberId;
-use crate::record::Notice;
-use crate::record::Record;
-use crate::record::Send;
-use crate::record::Time;
-use crate::record::View;
-use crate::record::ViewId;
+use crate::record::{Call, CallId, CallResult, MemberId, Notice, Record, Send, Time, View, ViewId};
 use crate::scenario::Scenario;
-use anyhow::Context;
-use anyhow::Result;
-use serde::Deserialize;
-use serde::Serialize;
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 const MANIFEST: &str = "run.json";

@@ -1,8 +1,8 @@
-//! A black-box fault test for rgroups; see `docs/black-box-test.md`.
+//! A black-box fault test for rgroups; see `docs/internals/black-box-test.md`.
 //!
 //! The [`run`] module starts [`member`] processes and injects faults into them and their
 //! [`network`]. Each member writes what it observes through the public API as [`record`]s, and
-//! [`check`] compares the resulting [`history`] with `docs/guarantees.md`.
+//! [`check`] compares the resulting [`history`] with `docs/reference/guarantees.md`.
 
 mod check;
 mod cluster;
@@ -14,15 +14,12 @@ mod run;
 mod scenario;
 
 use anyhow::Result;
-use clap::Args;
-use clap::Parser;
+use clap::{Args, Parser};
 use network::NetworkKind;
 use scenario::Scenario;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Runs rgroups members under random load and faults, and checks the documented guarantees.
 ///

@@ -1,9 +1,7 @@
 //! The lines of a member's log. Each line is a JSON array of a [`Time`] and a [`Record`].
 
-use rustix::time::ClockId;
-use rustix::time::clock_gettime;
-use serde::Deserialize;
-use serde::Serialize;
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
 
 /// Microseconds on the monotonic clock, which all processes of a host share.
 pub(crate) type Time = u64;

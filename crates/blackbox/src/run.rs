@@ -1,19 +1,14 @@
 //! One run: forms a group, injects faults under load, lets the group recover and checks it.
 
-use crate::check::Report;
-use crate::check::Rule;
-use crate::check::{self};
+use crate::check::{Report, Rule};
 use crate::cluster::Cluster;
 use crate::history::MemberLog;
 use crate::member::Command;
-use crate::network::HOSTS;
-use crate::network::Network;
-use crate::network::NetworkKind;
+use crate::network::{HOSTS, Network, NetworkKind};
 use crate::record::CallResult;
-use crate::record::{self};
 use crate::scenario::Scenario;
-use anyhow::Result;
-use anyhow::ensure;
+use crate::{check, record};
+use anyhow::{Result, ensure};
 use fastrand::Rng;
 use rustix::process::Signal;
 use std::fs::File;

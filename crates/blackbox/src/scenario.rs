@@ -1,9 +1,7 @@
 //! The parameters of one run.
 
-use clap::Args;
-use clap::ValueEnum;
-use serde::Deserialize;
-use serde::Serialize;
+use clap::{Args, ValueEnum};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A preset protocol stack.

@@ -1,7 +1,6 @@
 //! The short form of the black-box test: one run per stack, on the loopback interface.
 
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 /// The stack, the ordering, and a rule that only this ordering exercises.
 const RUNS: [(&str, &str, &str); 4] = [

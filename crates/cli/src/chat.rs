@@ -2,19 +2,12 @@
 //! so that the two can talk; plain bytes of others are shown as well.
 
 use crate::args::ChatArgs;
-use crate::confirmation;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Channel;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::ObjectValue;
+use crate::signals::{Signals, leave};
+use crate::{confirmation, join, output};
+use rgroups::{Channel, Event, Message, ObjectValue};
 use serde_json::json;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// Runs the command.
 pub(crate) async fn run(a: &ChatArgs, json: bool) -> Result<u8, Failure> {

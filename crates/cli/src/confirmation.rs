@@ -4,9 +4,7 @@
 //! so receivers can tell a request from an empty line by its `RSVP` flag.
 
 use bytes::Bytes;
-use rgroups::Address;
-use rgroups::Flags;
-use rgroups::Message;
+use rgroups::{Address, Flags, Message};
 
 /// Returns a request that covers all earlier messages to `to` (`None` for multicasts).
 pub(crate) fn request(to: Option<Address>) -> Message {

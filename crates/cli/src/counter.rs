@@ -1,16 +1,10 @@
 //! `counter`: one question to a counter that a cluster shares.
 
-use crate::args::CounterAction;
-use crate::args::CounterArgs;
+use crate::args::{CounterAction, CounterArgs};
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Counter;
-use rgroups::CounterError;
-use rgroups::Diagnose;
+use crate::signals::{Signals, leave};
+use crate::{join, members, output};
+use rgroups::{Counter, CounterError, Diagnose};
 use serde_json::json;
 use std::time::Duration;
 

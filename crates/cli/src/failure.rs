@@ -1,12 +1,7 @@
 //! What went wrong, for the terminal and for `--json`.
 
-use rgroups::ConfigError;
-use rgroups::ConfigReport;
-use rgroups::Diagnose;
-use rgroups::Diagnostic;
-use rgroups::Severity;
-use serde_json::Value;
-use serde_json::json;
+use rgroups::{ConfigError, ConfigReport, Diagnose, Diagnostic, Severity};
+use serde_json::{Value, json};
 use std::io::Write;
 
 /// The end of a command that did not do what it was asked to.

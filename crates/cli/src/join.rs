@@ -1,24 +1,16 @@
 //! From command-line options to a connected channel.
 
-use crate::args::JoinArgs;
-use crate::args::StackArgs;
-use crate::args::StateProtocol;
-use crate::args::Transport;
+use crate::args::{JoinArgs, StackArgs, StateProtocol, Transport};
 use crate::failure::Failure;
 use crate::output;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::ConfigLoader;
-use rgroups::ConnectError;
-use rgroups::Diagnose;
-use rgroups::Events;
+use rgroups::{Channel, Config, ConfigLoader, ConnectError, Diagnose, Endpoint, Events};
 use std::net::SocketAddr;
 use std::path::Path;
 
 /// The file, or else the preset of the transport, with the user's settings.
 pub(crate) fn config(
     transport: Transport,
-    hosts: &[SocketAddr],
+    hosts: &[Endpoint],
     stack: &StackArgs,
 ) -> Result<Config, Failure> {
     let loader = loader(stack)?;
@@ -58,14 +50,14 @@ pub(crate) fn loader(stack: &StackArgs) -> Result<ConfigLoader, Failure> {
     Ok(loader)
 }
 
-fn preset(transport: Transport, hosts: &[SocketAddr]) -> Result<Config, Failure> {
+fn preset(transport: Transport, hosts: &[Endpoint]) -> Result<Config, Failure> {
     match transport {
         Transport::Udp => Ok(Config::udp()),
         // Without a word on where the others are, they are on this machine. Whoever binds elsewhere
         // says so with -D, or in the environment.
         Transport::Tcp if hosts.is_empty() => {
             let here = SocketAddr::from(([127, 0, 0, 1], 7800));
-            let config = Config::tcp([here]);
+            let config = Config::tcp([here.into()]);
             match std::env::var_os("RGROUPS_BIND_ADDR") {
                 Some(_) => Ok(config),
                 None => config
@@ -73,7 +65,7 @@ fn preset(transport: Transport, hosts: &[SocketAddr]) -> Result<Config, Failure>
                     .map_err(|e| Failure::config_error(&e)),
             }
         }
-        Transport::Tcp => Ok(Config::tcp(hosts.iter().copied())),
+        Transport::Tcp => Ok(Config::tcp(hosts.iter().cloned())),
         Transport::Inproc => Ok(Config::in_process()),
     }
 }

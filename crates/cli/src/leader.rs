@@ -2,12 +2,9 @@
 
 use crate::args::LeaderArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Channel;
-use rgroups::Leader;
+use crate::signals::{Signals, leave};
+use crate::{join, output};
+use rgroups::{Channel, Leader};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,12 +4,17 @@
 //! 2 wrong usage; 3 configuration invalid; 4 could not join; 5 partial; 6 a check found something;
 //! 130 and 143 by signal, after a clean leave. `lock run` has the codes of its command, and some more.
 
+// Without `full`, the options of the missing commands and their helpers are unused.
+#![cfg_attr(not(feature = "full"), allow(dead_code, unused_imports))]
+
 mod args;
+#[cfg(feature = "bench")]
 mod bench;
 mod chat;
 mod config;
 mod confirmation;
 mod counter;
+#[cfg(feature = "decode")]
 mod decode;
 mod doctor;
 mod failure;
@@ -26,6 +31,7 @@ mod request;
 mod send;
 mod serve;
 mod signals;
+#[cfg(feature = "sim")]
 mod simulate;
 mod state;
 mod totals;
@@ -33,8 +39,7 @@ mod up;
 mod values;
 mod view;
 
-use args::Cli;
-use args::Command;
+use args::{Cli, Command};
 use clap::Parser;
 use failure::Failure;
 use std::process::ExitCode;
@@ -57,9 +62,15 @@ fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<u8, Failure> {
     let json = cli.global.json;
     match &cli.command {
+        #[cfg(not(feature = "decode"))]
+        Command::Decode(_) => Err(not_built("decode")),
+        #[cfg(feature = "decode")]
         Command::Decode(a) => decode::run(a, json),
         Command::Probe(a) => probe::run(a, json),
         Command::Doctor(a) => doctor::run(a, json),
+        #[cfg(not(feature = "sim"))]
+        Command::Sim(_) => Err(not_built("sim")),
+        #[cfg(feature = "sim")]
         Command::Sim(a) => simulate::run(a, json),
         Command::Config(a) => config::run(a, &cli.global.stack, json),
         Command::Version => {
@@ -82,15 +93,27 @@ fn run(cli: &Cli) -> Result<u8, Failure> {
         Command::Up(a) => block_on(up::parent::run(a, json)),
         Command::UpCtl(a) => block_on(up::control::send(a, json)),
         Command::UpMember(a) => block_on(up::member::run(a)),
+        #[cfg(not(feature = "bench"))]
+        Command::Bench(_) | Command::BenchMember(_) => Err(not_built("bench")),
+        #[cfg(feature = "bench")]
         Command::Bench(a) => block_on(bench::run(a, json)),
         // Its callers need each other's company more than a second thread.
+        #[cfg(feature = "bench")]
         Command::BenchMember(a) if a.peer == args::Peer::Invoker => {
             let mut threads = tokio::runtime::Builder::new_multi_thread();
             threads.worker_threads(1);
             run_on(threads, bench::process(a))
         }
+        #[cfg(feature = "bench")]
         Command::BenchMember(a) => block_on(bench::process(a)),
     }
+}
+
+/// Returns the error for a command whose cargo feature is disabled.
+#[cfg(not(all(feature = "bench", feature = "decode", feature = "sim")))]
+fn not_built(feature: &str) -> Failure {
+    Failure::usage(format!("this build of rgroups lacks the cargo feature `{feature}`"))
+        .hint("install all commands with: cargo install --locked --path crates/cli --features full")
 }
 
 fn block_on(command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {

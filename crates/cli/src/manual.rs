@@ -3,10 +3,8 @@
 use crate::args::Cli;
 use crate::failure::Failure;
 use crate::output;
-use clap::Command;
-use clap::CommandFactory;
-use clap_complete::Shell;
-use clap_complete::generate;
+use clap::{Command, CommandFactory};
+use clap_complete::{Shell, generate};
 use serde_json::json;
 use std::path::Path;
 

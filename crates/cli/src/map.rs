@@ -1,24 +1,12 @@
 //! `map`: a map that all members of a cluster have, as of JGroups' `ReplicatedHashMap`.
 
-use crate::args::MapArgs;
-use crate::args::MapVerb;
+use crate::args::{MapArgs, MapVerb};
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use crate::values;
-use rgroups::Channel;
-use rgroups::Diagnose;
-use rgroups::ObjectValue;
-use rgroups::map::Changes;
-use rgroups::map::LostEntry;
-use rgroups::map::Map;
-use rgroups::map::MapError;
-use rgroups::map::MapEvent;
-use rgroups::map::ValueMap;
-use serde_json::Value;
-use serde_json::json;
+use crate::signals::{Signals, leave};
+use crate::{join, output, values};
+use rgroups::map::{Changes, LostEntry, Map, MapError, MapEvent, ValueMap};
+use rgroups::{Channel, Diagnose, ObjectValue};
+use serde_json::{Value, json};
 
 /// What is to be done.
 #[derive(Debug, PartialEq)]

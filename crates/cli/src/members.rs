@@ -2,8 +2,7 @@
 
 use crate::failure::Failure;
 use crate::output;
-use rgroups::Address;
-use rgroups::Channel;
+use rgroups::{Address, Channel};
 use std::time::Duration;
 
 /// How long name resolution waits for the members of the view to announce their names.

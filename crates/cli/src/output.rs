@@ -1,18 +1,10 @@
 //! Printing: text for people, one JSON object a line for programs. Text that came from the network
 //! is escaped wherever it is shown.
 
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Message;
-use rgroups::PrimaryStatus;
-use rgroups::View;
-use rgroups::ViewId;
-use serde_json::Value;
-use serde_json::json;
+use rgroups::{Address, Channel, Message, PrimaryStatus, View, ViewId};
+use serde_json::{Value, json};
 use std::io::Write;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Writes a line to standard output. A closed pipe ends the program quietly, as it ends `cat`;
 /// any other error is reported and ends it with exit code 1.
@@ -172,7 +164,7 @@ pub(crate) fn peak_memory() -> Option<u64> {
 
 /// The command `version`.
 pub(crate) fn version(json: bool) {
-    let (ours, wire) = (env!("CARGO_PKG_VERSION"), rgroups_wire::Version::OURS.to_string());
+    let (ours, wire) = (env!("CARGO_PKG_VERSION"), rgroups_wire::Version::CURRENT.to_string());
     if json {
         line(&json!({"schema": 1, "version": ours, "jgroups_wire": wire}).to_string());
     } else {

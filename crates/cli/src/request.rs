@@ -1,24 +1,11 @@
 //! `request`: one call, one row a member.
 
-use crate::args::Awaited;
-use crate::args::RequestArgs;
+use crate::args::{Awaited, RequestArgs};
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use crate::values;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Diagnose;
-use rgroups::ObjectValue;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::JavaClass;
-use rgroups::rpc::Responses;
-use rgroups::rpc::RpcError;
-use rgroups::rpc::ValueCall;
+use crate::signals::{Signals, leave};
+use crate::{join, members, output, values};
+use rgroups::rpc::{CallOptions, Dispatcher, JavaClass, Responses, RpcError, ValueCall};
+use rgroups::{Address, Channel, Diagnose, ObjectValue};
 use serde_json::json;
 
 /// Runs the command.

@@ -4,15 +4,10 @@
 
 use crate::args::ServeArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Channel;
-use rgroups::Event;
-use rgroups::ObjectValue;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
+use crate::signals::{Signals, leave};
+use crate::{join, output};
+use rgroups::rpc::{Caller, Dispatcher};
+use rgroups::{Channel, Event, ObjectValue};
 use serde_json::json;
 use std::process::Stdio;
 use std::sync::Arc;

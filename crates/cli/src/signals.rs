@@ -1,9 +1,7 @@
 //! The first signal leaves the group, the second one ends the program at once.
 
 use crate::failure::Failure;
-use tokio::signal::unix::Signal;
-use tokio::signal::unix::SignalKind;
-use tokio::signal::unix::signal;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Waits for signals.
 pub(crate) struct Signals {

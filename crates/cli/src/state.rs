@@ -1,33 +1,19 @@
 //! `state`: the state of a cluster into a file, and a file as the state of a cluster. Both go piece
 //! by piece, so that the file may be larger than memory.
 
-use crate::args::StateAction;
-use crate::args::StateArgs;
-use crate::args::StateGetArgs;
-use crate::args::StatePutArgs;
+use crate::args::{StateAction, StateArgs, StateGetArgs, StatePutArgs};
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
+use crate::signals::{Signals, leave};
+use crate::{join, members, output};
 use bytes::BytesMut;
-use rgroups::Channel;
-use rgroups::Diagnose;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::StateError;
-use rgroups::StatePart;
-use rgroups::StateReader;
-use rgroups::StateResponder;
+use rgroups::{
+    Channel, Diagnose, Event, Events, StateError, StatePart, StateReader, StateResponder,
+};
 use serde_json::json;
 use std::fs::File;
-use std::io::IsTerminal;
-use std::io::Write;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::Instant;
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 

@@ -1,8 +1,7 @@
 //! Totals of a message stream, which let users compare what was sent with what was received.
 
 use crate::output;
-use sha2::Digest;
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 
 /// The count, size and hash of a sequence of payloads.
 #[derive(Default)]

@@ -2,8 +2,7 @@
 
 use crate::failure::Failure;
 use rgroups::ObjectValue;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The value that a word stands for: text, or `int:5`, `long:5`, `double:0.5`, `bool:true`,
 /// `bytes:0aff`, `null:`.

@@ -2,12 +2,9 @@
 
 use crate::args::ViewArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Event;
-use rgroups::PrimaryStatus;
+use crate::signals::{Signals, leave};
+use crate::{join, output};
+use rgroups::{Event, PrimaryStatus};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,11 +4,7 @@
 //! cargo run --example chat -- alice       # and another one: -- bob
 //! ```
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::block_on;
+use rgroups::{Channel, Config, Event, Message, block_on};
 use std::io::BufRead;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -2,10 +2,7 @@
 //!
 //! `cargo run -p rgroups --example counter`
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::CounterError;
-use rgroups::block_on;
+use rgroups::{Channel, Config, CounterError, block_on};
 use std::collections::BTreeSet;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

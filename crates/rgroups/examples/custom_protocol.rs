@@ -1,83 +1,94 @@
-//! A protocol of one's own: counts application messages in both directions, and takes its place
-//! above FRAG2 like any other layer.
+//! A custom protocol with a header and an attribute. `ZONE` labels outgoing messages with the
+//! member's zone, and counts the received ones that crossed zones.
 //!
-//! ```text
-//! cargo run --example custom_protocol
-//! ```
+//! Run it with `cargo run --example custom_protocol`.
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::block_on;
-use rgroups::core::Batch;
-use rgroups::core::Cx;
-use rgroups::core::Flow;
-use rgroups::core::Message as CoreMessage;
-use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::plan::StackPlan;
-use rgroups::core::stack::protocol::Interests;
-use rgroups::core::stack::protocol::Protocol;
-use rgroups::core::stack::protocol::Spec;
-use rgroups::core::stack::protocol::Traffic;
-use std::sync::Arc;
+use rgroups::protocol::{
+    Batch, CustomHeader, Cx, Decode, Decoded, DropReason, Encode, Flow, Interests, Message, ProtId,
+    Protocol, ProtocolFactory, Reader, Spec, Traffic, Writer, attributes,
+};
+use rgroups::{Channel, ConfigLoader, Event, block_on};
 
-/// Sees every message and changes none.
-#[derive(Debug, Default)]
-struct Tally {
-    sent: u64,
-    received: u64,
+attributes! {
+    /// Counts messages from other zones.
+    pub struct ZoneConfig for "ZONE" {
+        /// The zone of this member. Default 0.
+        zone: u16 = 0,
+    }
 }
 
-impl Protocol for Tally {
+impl ProtocolFactory for ZoneConfig {
+    fn build(&self) -> Box<dyn Protocol> {
+        Box::new(Zone { own: self.zone, crossed: 0 })
+    }
+}
+
+struct ZoneHeader(u16);
+
+impl CustomHeader for ZoneHeader {
+    const ID: ProtId = ProtId(900);
+}
+
+impl Encode for ZoneHeader {
+    fn encode(&self, w: &mut impl Writer) {
+        w.u16(self.0);
+    }
+}
+
+impl Decode for ZoneHeader {
+    fn decode(r: &mut Reader) -> Decoded<Self> {
+        r.u16("zone").map(Self)
+    }
+}
+
+#[derive(Debug)]
+struct Zone {
+    own: u16,
+    crossed: u64,
+}
+
+impl Protocol for Zone {
     fn spec(&self) -> Spec {
-        Spec {
-            name: "TALLY",
-            id: None,
-            interests: Interests { down: Traffic::Both, up: Traffic::Both, ..Interests::default() },
-            provides: &[],
-            needs_below: &[],
-            needs_above: &[],
-        }
+        let interests = Interests { down: Traffic::Both, ..Interests::default() };
+        Spec { id: Some(ZoneHeader::ID), interests, ..Spec::new("ZONE") }
     }
 
-    fn down(&mut self, _msg: &mut CoreMessage, _cx: &mut Cx<'_>) -> Flow {
-        self.sent += 1;
+    fn down(&mut self, msg: &mut Message, _cx: &mut Cx<'_>) -> Flow {
+        msg.headers.put_custom(&ZoneHeader(self.own));
         Flow::Pass
     }
 
-    fn up(&mut self, batch: &mut Batch, _cx: &mut Cx<'_>) {
-        self.received += batch.len() as u64;
+    fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        for header in batch.messages().iter().filter_map(|msg| msg.headers.custom()) {
+            match header {
+                Ok(ZoneHeader(zone)) => self.crossed += u64::from(zone != self.own),
+                Err(_) => cx.drop_from_peer(DropReason::Malformed, Some(batch.src)),
+            }
+        }
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
-        out("sent", self.sent);
-        out("received", self.received);
+        out("crossed", self.crossed);
     }
 }
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let tally =
-        ProtocolConfig::Custom { name: "TALLY", build: Arc::new(|| Box::<Tally>::default()) };
-    let config = Config::from_plan(StackPlan::in_process().insert_above("FRAG2", tally));
+const STACK: &str = r#"<config>
+    <UDP bind_addr="127.0.0.1" ip_ttl="0" mcast_port="45990"/> <PING/>
+    <pbcast.NAKACK2/> <UNICAST3/> <pbcast.STABLE/> <pbcast.GMS/> <MFC/> <UFC/> <FRAG2/>
+    <ZONE zone="${zone}"/>
+</config>"#;
+
+pub(crate) fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let loader = ConfigLoader::new().register(ZoneConfig::default());
+    let config = |zone| loader.clone().define("zone", zone).load_xml(STACK);
     block_on(async {
-        let (ch, mut events) = Channel::builder(config).name("A").connect("tally").await?;
-        for i in 0..3 {
-            ch.send(Message::multicast(format!("message {i}"))).await?;
-        }
-        let mut seen = 0;
-        while seen < 3 {
-            match events.next().await {
-                Some(Event::Message(_)) => seen += 1,
-                Some(_) => {}
-                None => return Err("the channel closed".into()),
-            }
-        }
-        let all = ch.inspect().await.ok_or("the channel closed")?;
-        for (protocol, name, value) in all.counters.iter().filter(|(p, _, _)| p == "TALLY") {
-            println!("{protocol}.{name} = {value}");
-        }
-        ch.close().await?;
-        Ok(())
+        let (a, mut events) = Channel::builder(config("1")?).connect("zones").await?;
+        let (b, _events) = Channel::builder(config("2")?).connect("zones").await?;
+        b.send(rgroups::Message::multicast("hello")).await?;
+        while !matches!(events.next().await, Some(Event::Message(_)) | None) {}
+        let counters = a.inspect().await.ok_or("the channel is closed")?.counters;
+        println!("{:?}", counters.iter().find(|(protocol, ..)| protocol == "ZONE"));
+        b.close().await?;
+        Ok(a.close().await?)
     })
 }

@@ -2,9 +2,7 @@
 //!
 //! `cargo run -p rgroups --example lock`
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
+use rgroups::{Channel, Config, block_on};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -3,11 +3,8 @@
 //!
 //! `cargo run -p rgroups --example map`
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
-use rgroups::map::Map;
-use rgroups::map::MapEvent;
+use rgroups::map::{Map, MapEvent};
+use rgroups::{Channel, Config, block_on};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Seats = Map<u32, String>;

@@ -4,11 +4,7 @@
 //! cargo run --example quickstart          # in two terminals
 //! ```
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::block_on;
+use rgroups::{Channel, Config, Event, Message, block_on};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     block_on(async {

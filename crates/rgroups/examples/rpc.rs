@@ -3,16 +3,10 @@
 //!
 //! `cargo run -p rgroups --example rpc`
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::RpcError;
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError};
+use rgroups::{Channel, Config, block_on};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 struct Member {

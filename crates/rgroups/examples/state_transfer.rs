@@ -5,12 +5,7 @@
 //! cargo run --example state_transfer
 //! ```
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use rgroups::block_on;
+use rgroups::{Channel, Config, Event, Events, Message, block_on};
 use std::time::Duration;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -3,12 +3,7 @@
 //!
 //! `cargo run -p rgroups --example total_order`
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use rgroups::block_on;
+use rgroups::{Channel, Config, Event, Events, Message, block_on};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 

@@ -3,12 +3,9 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Wake;
-use std::task::Waker;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread;
 use std::thread::Thread;
-use std::thread::{self};
 
 struct Unpark(Thread);
 

@@ -1,18 +1,10 @@
 //! The same verbs for programs without an executor: each call parks the thread until it is done.
 
-use crate::AckOptions;
-use crate::Address;
-use crate::ChannelBuilder;
-use crate::Event;
-use crate::Message;
-use crate::SyncOutcome;
-use crate::block_on;
-use crate::error::CloseError;
-use crate::error::ConnectError;
-use crate::error::SendError;
-use crate::state::State;
-use crate::state::StateError;
-use crate::state::StateReader;
+use crate::driver::state::{State, StateReader};
+use crate::types::error::{CloseError, ConnectError, SendError};
+use crate::{
+    AckOptions, Address, ChannelBuilder, Event, Message, StateError, SyncOutcome, block_on,
+};
 use std::time::Duration;
 
 /// Joins, as [`ChannelBuilder::connect`].

@@ -28,7 +28,7 @@
 //!
 //! # What to know
 //!
-//! - [`docs/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/guarantees.md) lists
+//! - [`docs/reference/guarantees.md`](https://github.com/rgroups/rgroups/blob/main/docs/reference/guarantees.md) lists
 //!   every guarantee per stack, with its limits and the [`Event`] that signals each. In particular,
 //!   messages are not replayed after a partition, and locks, counters and leaders are only safe with
 //!   PRIMARY in the stack.
@@ -44,151 +44,88 @@
 //!   [`ChannelBuilder::connect_pumped`].
 //! - Logs go through `tracing`: one line per view, warnings about what is slow, nothing per message.
 
-mod address;
 mod block_on;
 pub mod blocking;
 mod channel;
-pub mod codes;
-mod command_queue;
 mod config;
-mod counter;
 mod diag;
+pub mod discovery;
 mod driver;
-mod error;
-mod event_queue;
-mod events;
-mod leader;
-mod lock;
-pub mod map;
-mod message;
+mod log;
 mod net;
-mod primary_status;
-mod receiver;
-pub mod rpc;
-mod shared;
-mod size_limits;
-mod state;
-mod stats;
-mod view;
+pub mod protocol;
+mod services;
+mod types;
 
-pub use address::Address;
 pub use block_on::block_on;
-pub use channel::AckOptions;
-pub use channel::Admin;
-pub use channel::Channel;
-pub use channel::ChannelBuilder;
-pub use channel::SyncEnd;
-pub use channel::SyncLevel;
-pub use channel::SyncOutcome;
-pub use channel::TrySend;
-pub use channel::Views;
-pub use config::Config;
-pub use config::ConfigLoader;
-pub use config::ConfigReport;
-pub use config::Diagnostic;
-pub use config::Location;
-pub use config::Setting;
-pub use config::Severity;
-pub use config::StackFile;
-pub use config::presets;
-pub use counter::Counter;
-pub use counter::CounterError;
-pub use driver::Pump;
-pub use error::CloseError;
-pub use error::ConfigError;
-pub use error::ConnectError;
-pub use error::Diagnose;
-pub use error::SendError;
-pub use error::TrySendError;
-pub use events::Event;
-pub use events::Events;
-pub use leader::Leader;
-pub use leader::Leaders;
-pub use lock::Lock;
-pub use lock::LockError;
-pub use lock::LockGuard;
-pub use lock::LockHolder;
-pub use lock::LockLoss;
-pub use lock::LockStatus;
-pub use lock::Semaphore;
-pub use message::Flags;
-pub use message::Message;
-pub use message::ObjectValue;
-pub use message::Payload;
-pub use net::bind::BIND_VARIABLE;
-pub use net::bind::BindChoice;
-pub use net::bind::BindOrigin;
-pub use net::bind::DEFAULT_BIND_RULE;
-pub use net::bind::IpVersion;
-pub use net::bind::NetInterface;
-pub use net::bind::NoBindAddress;
-pub use net::bind::choose_bind_addr;
-pub use net::bind::interfaces;
-pub use primary_status::PrimaryStatus;
-pub use receiver::Failed;
-pub use receiver::Receiver;
-pub use state::State;
-pub use state::StateAttempt;
-pub use state::StateError;
-pub use state::StatePart;
-pub use state::StateReader;
-pub use state::StateResponder;
-pub use state::StateWriter;
-pub use stats::Credit;
-pub use stats::ForeignTraffic;
-pub use stats::Gauges;
-pub use stats::Inspection;
-pub use stats::SendWindow;
-pub use stats::Stability;
-pub use stats::Stats;
-pub use stats::Suspicion;
-pub use stats::Window;
-pub use view::View;
-pub use view::ViewDiff;
-pub use view::ViewId;
-
-/// The protocols, for those who write their own. The shape may change.
-#[doc(hidden)]
-pub use rgroups_core as core;
+pub use channel::events::Events;
+pub use channel::receiver::{Failed, Receiver};
+pub use channel::{
+    AckOptions, Admin, Channel, ChannelBuilder, Driver, Pump, SyncEnd, SyncLevel, SyncOutcome,
+    TrySend, Views,
+};
+pub use config::{Config, ConfigLoader, Setting, StackFile, presets};
+pub use driver::state::{State, StatePart, StateReader, StateResponder, StateWriter};
+pub use driver::{Event, Step};
+pub use net::bind::{
+    BIND_VARIABLE, BindChoice, BindOrigin, DEFAULT_BIND_RULE, IpVersion, NetInterface,
+    NoBindAddress, choose_bind_addr, interfaces,
+};
+pub use rgroups_core::Endpoint;
+pub use services::counter::{Counter, CounterError};
+pub use services::leader::{Leader, Leaders};
+pub use services::lock::{Lock, LockError, LockGuard, LockHolder, LockLoss, LockStatus, Semaphore};
+pub use services::{map, rpc};
+pub use types::address::Address;
+pub use types::codes;
+pub use types::config_report::{ConfigReport, Diagnostic, Location, Severity};
+pub use types::error::{CloseError, ConfigError, ConnectError, Diagnose, SendError, TrySendError};
+pub use types::message::{Flags, Message, ObjectValue, Payload};
+pub use types::primary_status::PrimaryStatus;
+pub use types::state_error::{StateAttempt, StateError};
+pub use types::stats::{
+    Credit, ForeignTraffic, Gauges, Inspection, SendWindow, Stability, Stats, Suspicion, Window,
+};
+pub use types::view::{View, ViewDiff, ViewId};
 
 /// The examples of the chapter on flow control are tests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/flow-control.md")]
+#[doc = include_str!("../../../docs/guide/flow-control.md")]
 struct FlowControlChapter;
 
 /// Those of the chapter on partitions too.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/partitions.md")]
+#[doc = include_str!("../../../docs/guide/partitions.md")]
 struct PartitionChapter;
 
 /// Those of the chapter on locks too.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/locks.md")]
+#[doc = include_str!("../../../docs/guide/locks.md")]
 struct LockChapter;
 
 /// Those of the chapter on view synchrony too.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/view-synchrony.md")]
+#[doc = include_str!("../../../docs/guide/view-synchrony.md")]
 struct SynchronyChapter;
 
 /// Those of the chapter on sends too.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/what-a-send-means.md")]
+#[doc = include_str!("../../../docs/guide/sending.md")]
 struct SendChapter;
 
 /// Those of the chapter on calls too.
 #[cfg(all(doctest, feature = "rpc"))]
-#[doc = include_str!("../../../docs/rpc.md")]
+#[doc = include_str!("../../../docs/guide/rpc.md")]
 struct CallChapter;
 
 /// Those of the chapter on maps too.
 #[cfg(all(doctest, feature = "rpc"))]
-#[doc = include_str!("../../../docs/map.md")]
+#[doc = include_str!("../../../docs/guide/map.md")]
 struct MapChapter;
 
 /// And those of the chapter on states.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/state-transfer.md")]
+#[doc = include_str!("../../../docs/guide/state-transfer.md")]
 struct StateChapter;
 
 const _: () = {

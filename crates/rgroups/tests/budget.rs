@@ -2,18 +2,11 @@
 
 mod common;
 
-use common::Kind;
-use common::config;
-use rgroups::Channel;
-use rgroups::block_on;
-use std::sync::Arc;
-use std::sync::Mutex;
-use tracing::Event;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
-use tracing::span;
+use common::{Kind, config};
+use rgroups::{Channel, block_on};
+use std::sync::{Arc, Mutex};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Metadata, Subscriber, span};
 
 /// Keeps what is logged, one line an event.
 #[derive(Clone, Default)]
@@ -61,6 +54,11 @@ fn a_view_whose_credits_exceed_the_budget_is_warned_of_once_with_both_numbers() 
     };
     let _first = join(u64::MAX);
     let (_second, mut events) = join(4_000_000);
+    // Records are emitted on another thread.
+    let deadline = std::time::Instant::now() + common::PATIENCE;
+    while warnings().is_empty() && std::time::Instant::now() < deadline {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
     let said = warnings();
     assert_eq!(said.len(), 1, "5 MB of one other");
     assert!(said[0].contains("5000000") && said[0].contains("4000000"), "{said:?}");

@@ -2,30 +2,13 @@
 
 mod common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::cluster;
-use common::config;
-use common::join;
-use common::message;
-use common::numbered;
-use common::numbers;
-use rgroups::AckOptions;
-use rgroups::Channel;
-use rgroups::Message;
-use rgroups::block_on;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::mpsc;
+use common::{Kind, Member, PATIENCE, cluster, config, join, message, numbered, numbers};
+use rgroups::{AckOptions, Channel, Message, block_on};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
-use tracing::span;
+use std::time::{Duration, Instant};
+use tracing::field::{Field, Visit};
+use tracing::{Metadata, Subscriber, span};
 
 const CREDITS: u64 = 2_000_000;
 

@@ -4,12 +4,8 @@
 
 mod common;
 
-use common::Kind;
-use common::config;
-use common::join;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
+use common::{Kind, config, join};
+use rgroups::{Channel, Config, block_on};
 use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;

@@ -11,34 +11,16 @@
 //! killed one has left.
 #![cfg(all(unix, feature = "rpc"))]
 
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::RpcError;
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError};
+use rgroups::{Address, Channel, Config, block_on};
 use std::collections::HashMap;
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Lines;
-use std::io::Write;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::process::Child;
-use std::process::ChildStdin;
-use std::process::ChildStdout;
-use std::process::Command;
-use std::process::Stdio;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const NAMES: [&str; 8] = ["C1", "C2", "C3", "C4", "M1", "M2", "KILLED", "PAUSED"];
 const CALLERS: usize = 4;
@@ -204,7 +186,7 @@ fn load_member() {
     let Ok(name) = std::env::var("RGROUPS_LOAD_MEMBER") else { return };
     let port = std::env::var("RGROUPS_LOAD_PORT").expect("where the first one is");
     let first: SocketAddr = format!("127.0.0.1:{port}").parse().expect("an address");
-    let config = Config::tcp([first])
+    let config = Config::tcp([first.into()])
         .set("TCP", "bind_addr", "127.0.0.1")
         .and_then(|c| c.set("TCP", "bind_port", &port))
         .and_then(|c| c.set("TCP", "port_range", "20"))

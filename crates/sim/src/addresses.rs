@@ -2,10 +2,10 @@
 //! detector on 7900, as the default stacks have it.
 
 use crate::network::Host;
+use rgroups_core::node::Bound;
+use rgroups_core::plan::StackPlan;
 use rgroups_core::stack::net::ConnId;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const TRANSPORT_PORT: u16 = 7800;
 const MONITOR_PORT: u16 = 7900;
@@ -34,4 +34,11 @@ pub fn monitor(host: Host) -> SocketAddr {
 #[must_use]
 pub fn ephemeral(host: Host, conn: ConnId) -> SocketAddr {
     SocketAddr::new(ip(host), FIRST_EPHEMERAL + (conn.0 % 28_000) as u16)
+}
+
+/// Returns the sockets of a node whose transport is at `transport`. Every port is free.
+#[must_use]
+pub fn bound(transport: SocketAddr, plan: &StackPlan) -> Bound {
+    let at = |offset: u16| SocketAddr::new(transport.ip(), transport.port().wrapping_add(offset));
+    Bound { transport, listeners: plan.listeners().map(|(id, l)| (id, at(l.offset))).collect() }
 }

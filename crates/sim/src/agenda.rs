@@ -1,8 +1,7 @@
 //! What will happen when: a heap ordered by time, ties in the order in which things were planned.
 //! And clocks that run too fast or too slow.
 
-use rgroups_core::Duration;
-use rgroups_core::Time;
+use rgroups_core::{Duration, Time};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 

@@ -3,9 +3,7 @@
 
 use crate::headers::kind_of;
 use crate::network::Host;
-use rgroups_core::wire::Frame;
-use rgroups_core::wire::Message;
-use rgroups_core::wire::ProtId;
+use rgroups_core::wire::{Frame, Message, ProtId};
 use std::collections::BTreeMap;
 
 /// How many messages of each kind went from one host to another. A multicast counts once for each

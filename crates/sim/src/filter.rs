@@ -5,10 +5,7 @@ use crate::headers::kind_of;
 use crate::network::Host;
 use bytes::Bytes;
 use rgroups_core::Duration;
-use rgroups_core::wire::Encode;
-use rgroups_core::wire::Frame;
-use rgroups_core::wire::FrameBody;
-use rgroups_core::wire::Message;
+use rgroups_core::wire::{Encode, Frame, FrameBody, Message};
 
 /// Which messages a rule is about. An absent condition holds for all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -144,11 +141,8 @@ impl Pattern {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::wire::Body;
-    use rgroups_core::wire::ProtId;
-    use rgroups_core::wire::Version;
-    use rgroups_core::wire::header::Header;
-    use rgroups_core::wire::header::NakAckHeader;
+    use rgroups_core::wire::header::{Header, NakAckHeader};
+    use rgroups_core::wire::{Body, ProtId, Version};
 
     fn numbered(n: i64) -> Message {
         Message::multicast(Body::bytes("x"))
@@ -162,7 +156,7 @@ mod tests {
             cluster: Some(Bytes::from_static(b"c")),
             messages: numbers.iter().map(|n| numbered(*n)).collect(),
         };
-        Frame { version: Version::OURS, multicast: true, body }.to_bytes()
+        Frame { version: Version::CURRENT, multicast: true, body }.to_bytes()
     }
 
     fn drop_msg(seqno: Option<i64>, times: Option<u32>) -> Rule {

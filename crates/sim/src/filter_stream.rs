@@ -1,15 +1,12 @@
 //! Rules on byte streams: what a node writes to a connection is taken apart into frames, filtered,
 //! and put together again. What is no whole number of frames passes untouched.
 
-use crate::network::Host;
-use crate::network::Network;
-use bytes::Bytes;
-use bytes::BytesMut;
+use crate::network::{Host, Network};
+use bytes::{Bytes, BytesMut};
 use rgroups_core::wire::Encode as _;
-use rgroups_core::wire::tcp::StreamDecoder;
-use rgroups_core::wire::tcp::StreamItem;
-use rgroups_core::wire::tcp::encode_frame_length;
-use rgroups_core::wire::tcp::encode_graceful_close;
+use rgroups_core::wire::tcp::{
+    StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
+};
 
 /// `bytes` without what the rules drop. Rules that delay do not apply to streams.
 pub(crate) fn filter_frames(from: Host, to: Host, bytes: Bytes, net: &mut Network) -> Bytes {

@@ -1,16 +1,9 @@
 //! Names of what travels: protocol and kind of a message, as rules and transcripts say them.
 
-use rgroups_core::wire::header::FcHeader;
-use rgroups_core::wire::header::FdSock2Kind;
-use rgroups_core::wire::header::GmsKind;
-use rgroups_core::wire::header::Header;
-use rgroups_core::wire::header::Merge3Header;
-use rgroups_core::wire::header::NakAckHeader;
-use rgroups_core::wire::header::PingKind;
-use rgroups_core::wire::header::RsvpKind;
-use rgroups_core::wire::header::StableKind;
-use rgroups_core::wire::header::UnicastHeader;
-use rgroups_core::wire::header::VerifyKind;
+use rgroups_core::wire::header::{
+    FcHeader, FdSock2Kind, GmsKind, Header, Merge3Header, NakAckHeader, PingKind, RsvpKind,
+    StableKind, UnicastHeader, VerifyKind,
+};
 
 /// The kind that a header states, in JGroups' words, and the number it carries, if any.
 #[must_use]

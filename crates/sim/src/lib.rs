@@ -11,6 +11,7 @@ pub mod census;
 pub mod cluster;
 pub mod connections;
 pub mod coverage;
+pub mod discovery;
 pub mod explore;
 pub mod filter;
 mod filter_stream;
@@ -27,6 +28,4 @@ pub mod swarm;
 pub mod traffic;
 pub mod transcript;
 
-pub use cluster::Cluster;
-pub use cluster::Outgoing;
-pub use cluster::Settings;
+pub use cluster::{Cluster, Outgoing, Settings};

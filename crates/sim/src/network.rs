@@ -5,14 +5,10 @@
 //! business.
 
 use crate::census::Census;
-use crate::filter::Rule;
-use crate::filter::Verdict;
+use crate::filter::{Rule, Verdict};
 use bytes::Bytes;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::Time;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Duration, Rng, Time};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A machine with one physical address, for the whole run. Incarnations of a node come and go on
 /// it.

@@ -2,12 +2,8 @@
 //! kept for the report instead of being printed.
 
 use std::any::Any;
-use std::cell::Cell;
-use std::cell::RefCell;
-use std::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
-use std::panic::set_hook;
-use std::panic::take_hook;
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Once;
 
 thread_local! {

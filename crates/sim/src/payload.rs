@@ -1,13 +1,8 @@
 //! What applications send: every payload names its message and can be checked to the last byte.
 
 use crate::history::MessageId;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Message;
-use rgroups_core::wire::Object;
-use rgroups_core::wire::Value;
+use bytes::{BufMut, Bytes, BytesMut};
+use rgroups_core::wire::{Body, Message, Object, Value};
 
 /// The smallest payload: a mark and the message's number.
 pub const SMALLEST: usize = 8;

@@ -1,14 +1,11 @@
 //! Large groups on the simulated clock: how long they take to form, to lose a member and to merge, and
 //! what they send for it.
 
-use crate::cluster::Cluster;
-use crate::cluster::Settings;
-use crate::cluster::transport_addresses;
+use crate::cluster::{Cluster, Settings, transport_addresses};
 use crate::swarm::node_name;
 use crate::traffic::Traffic;
-use rgroups_core::Duration;
-use rgroups_core::Time;
 use rgroups_core::plan::StackPlan;
+use rgroups_core::{Duration, Time};
 use std::time::Instant;
 
 /// How the members of a large group reach each other.

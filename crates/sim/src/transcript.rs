@@ -1,23 +1,11 @@
 //! A run as text, one line a fact, and its hash: equal seeds must give equal hashes.
 
-use crate::cluster::StateEnded;
-use crate::cluster::number;
-use crate::cluster::use_number;
-use crate::history::Asked;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::OpResult;
-use rgroups_core::Pool;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
+use crate::cluster::{StateEnded, number, use_number};
+use crate::history::{Asked, CallEnd, EventKind, Fact, History, MessageId, Phase, UseEnd};
 use rgroups_core::services::rpc::MemberResponse;
-use rgroups_core::stack::app::SendRefusal;
 use rgroups_core::stack::app::SyncEnd;
+use rgroups_core::types::send::SendRefusal;
+use rgroups_core::{OpResult, Pool, Trace, Uuid, View, ViewId};
 use std::fmt::Write;
 
 /// The running hash of a transcript, and its lines if they are kept.
@@ -118,7 +106,7 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
             write!(w, "delivers #{} of {}{kind}", m.0, h.name_of(*from))
         }
         EventKind::Calls(op) => write!(w, "makes call {}", number(*op)),
-        EventKind::CallEnded(op, how) => write!(w, "call {}: {}", number(*op), result(how, h)),
+        EventKind::CallEnded(op, how) => write!(w, "call {}: {}", number(*op), call_end(how, h)),
         EventKind::CarriedOut(op, by) => {
             write!(w, "carries out call {} of {}", number(*op), h.name_of(*by))
         }
@@ -132,7 +120,7 @@ fn write_what(w: &mut String, what: &EventKind, h: &History) -> std::fmt::Result
                 Asked::Lock { hold } => write!(w, "lock for {hold:?}"),
             }
         }
-        EventKind::Used(op, how) => write!(w, "use {}: {}", use_number(*op), result(how, h)),
+        EventKind::Used(op, how) => write!(w, "use {}: {}", use_number(*op), use_end(how)),
         EventKind::FetchesState(_, within) => write!(w, "asks for a state, within {within:?}"),
         EventKind::StateTaken(known) => write!(w, "takes a state with {} messages", known.len()),
         EventKind::Map(fact) => write!(w, "map: {fact:?}"),
@@ -287,6 +275,23 @@ fn message(m: MessageId, h: &History) -> String {
     format!("#{} to {to}, {} bytes{oob}", m.0, sent.size)
 }
 
+fn call_end(end: &CallEnd, h: &History) -> String {
+    let response = |r: &MemberResponse| format!("{} {:?}", h.name_of(r.member), r.status);
+    match end {
+        Ok(outcome) => outcome.rows.iter().map(response).collect::<Vec<_>>().join(", "),
+        Err(why) => result(&OpResult::Refused(why.clone()), h),
+    }
+}
+
+fn use_end(end: &UseEnd) -> String {
+    match end {
+        UseEnd::Counted(Ok(value)) => format!("{value}"),
+        UseEnd::Locked(Ok(token)) => format!("acquired with fencing token {token:#x}"),
+        UseEnd::Counted(Err(why)) => format!("failed: {why:?}"),
+        UseEnd::Locked(Err(why)) => format!("not acquired: {why:?}"),
+    }
+}
+
 fn result(how: &OpResult, h: &History) -> String {
     match how {
         OpResult::Sent => "sent".into(),
@@ -306,16 +311,7 @@ fn result(how: &OpResult, h: &History) -> String {
             }
             text
         }
-        OpResult::Called(outcome) => {
-            let row = |r: &MemberResponse| format!("{} {:?}", h.name_of(r.member), r.status);
-            outcome.rows.iter().map(row).collect::<Vec<_>>().join(", ")
-        }
-        OpResult::Counted(Ok(value)) => format!("{value}"),
-        OpResult::Counted(Err(why)) => format!("not done: {why:?}"),
-        OpResult::Locked(Ok(token)) => format!("had, with token {token:#x}"),
-        OpResult::Locked(Err(why)) => format!("not had: {why:?}"),
-        OpResult::LockStatus(Ok(s)) => format!("{} have it, {} wait", s.held, s.waiting),
-        OpResult::LockStatus(Err(why)) => format!("not known who has it: {why:?}"),
+        OpResult::Service(value) => format!("{value:?}"),
         OpResult::Refused(why) => match why {
             SendRefusal::Closed => "refused: closed".into(),
             SendRefusal::NotMember(m) => format!("refused: {} is no member", h.name_of(*m)),
@@ -325,7 +321,6 @@ fn result(how: &OpResult, h: &History) -> String {
             SendRefusal::Withdrawn => "withdrawn".into(),
             other => format!("refused: {other:?}"),
         },
-        other => format!("{other:?}"),
     }
 }
 

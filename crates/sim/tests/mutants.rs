@@ -5,9 +5,8 @@
 #![cfg(feature = "mutants")]
 
 use rgroups_core::stack::mutants::Mutant;
-use rgroups_sim::swarm::Profile;
-use rgroups_sim::swarm::Task;
-use rgroups_sim::swarm::{self};
+use rgroups_sim::swarm;
+use rgroups_sim::swarm::{Profile, Task};
 
 /// Seeds that a mutant may survive.
 const SEEDS: u64 = 500;

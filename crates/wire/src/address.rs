@@ -1,5 +1,5 @@
-//! Addresses: who a member is ([`Uuid`]), where it is ([`IpAddress`]), and the other kinds that
-//! can stand in the same place (WIRE §3).
+//! Address types: logical addresses ([`Uuid`]), physical addresses ([`IpAddress`]), and the other
+//! classes that implement JGroups' `Address` interface.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 use core::fmt;
-use core::net::IpAddr;
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 
-/// The identity of one incarnation of a member: 128 bits, ordered as Java orders them (both halves
-/// signed), so that Rust and Java members elect alike.
+/// The 128-bit identity of one incarnation of a member (JGroups `UUID`).
+///
+/// Both halves compare as signed integers, as in Java, so that rgroups and JGroups members reach
+/// the same result in elections.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Uuid {
     /// Most significant half.
@@ -21,7 +22,7 @@ pub struct Uuid {
 }
 
 impl Uuid {
-    /// From its two halves.
+    /// Creates a UUID from its most and least significant halves.
     #[must_use]
     pub const fn new(msb: u64, lsb: u64) -> Self {
         Self { msb, lsb }
@@ -54,19 +55,19 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// The short form: the first eight digits. Logical names are known to the channel, not here.
+/// Formats the first eight hex digits. Logical names are stored by the channel, not in the address.
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}", self.msb >> 32)
     }
 }
 
-/// A physical address. The scope of an IPv6 address is carried, but takes no part in equality.
+/// A physical address (JGroups `IpAddress`). The IPv6 scope is encoded but ignored by equality.
 #[derive(Clone, Copy, Debug)]
 pub struct IpAddress {
-    /// The host; `None` is JGroups' "no address".
+    /// The host, or `None` for JGroups' null address.
     pub ip: Option<IpAddr>,
-    /// IPv6 scope id, else 0.
+    /// The IPv6 scope id; 0 for other hosts.
     pub scope: u32,
     /// The port.
     pub port: u16,
@@ -75,64 +76,65 @@ pub struct IpAddress {
 /// Any address that can be the source or destination of a message or a member of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
-    /// A member.
+    /// The logical address of a member.
     Uuid(Uuid),
     /// A physical address.
     Ip(IpAddress),
     /// A member of a named site.
     Site(Box<SiteUuid>),
-    /// The master of a site; `None`: of all sites.
+    /// The master of one site, or of all sites.
     SiteMaster(Box<SiteMaster>),
     /// A member with flags.
     Flags(Box<FlagsUuid>),
-    /// A member with flags and a small dictionary.
+    /// A member with flags and key-value entries.
     Extended(Box<ExtendedUuid>),
-    /// A time stamp used as an address.
+    /// A timestamp in milliseconds used as an address (JGroups `MillisAddress`).
     Millis(i64),
 }
 
-/// A member's identity and flags (magic 19). Equality is that of the identity.
+/// A UUID with flags (JGroups `FlagsUUID`, magic 19). Equality compares only the UUID.
 #[derive(Clone, Debug)]
 pub struct FlagsUuid {
-    /// The identity.
+    /// The member's UUID.
     pub uuid: Uuid,
-    /// The flags; 2 = can become site master.
+    /// The flags. The value 2 means that the member can become site master.
     pub flags: i32,
 }
 
-/// A member's identity with flags and keys (magic 12). Equality is that of the identity.
+/// A UUID with flags and key-value entries (JGroups `ExtendedUUID`, magic 12). Equality compares
+/// only the UUID.
 #[derive(Clone, Debug)]
 pub struct ExtendedUuid {
-    /// Identity and flags.
+    /// The UUID and flags.
     pub base: FlagsUuid,
-    /// Keys and values; an absent value is null.
+    /// The key-value entries. A value of `None` is Java's null.
     pub entries: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// A member of a site (magic 13).
+/// A member of a site (JGroups `SiteUUID`, magic 13).
 #[derive(Clone, Debug)]
 pub struct SiteUuid {
-    /// Identity, flags, keys.
+    /// The UUID, flags and key-value entries.
     pub base: ExtendedUuid,
-    /// The site.
+    /// The name of the site.
     pub site: Option<String>,
     /// The logical name.
     pub name: Option<String>,
 }
 
-/// The master of a site (magic 14).
+/// The master of a site (JGroups `SiteMaster`, magic 14).
 #[derive(Clone, Debug)]
 pub struct SiteMaster {
-    /// Identity (0/0 from Java), flags, keys.
+    /// The UUID, flags and key-value entries. JGroups sends an all-zero UUID.
     pub base: ExtendedUuid,
-    /// The site; `None`: all sites.
+    /// The name of the site, or `None` for all sites.
     pub site: Option<String>,
-    /// Logical name, null from Java.
+    /// The logical name. JGroups sends null.
     pub name: Option<String>,
 }
 
 impl Address {
-    /// The member identity in this address, whatever its kind.
+    /// Returns the member's UUID, or `None` if this kind of address does not identify a member.
     #[must_use]
     pub fn uuid(&self) -> Option<Uuid> {
         match self {
@@ -144,7 +146,7 @@ impl Address {
         }
     }
 
-    /// The socket address, if this is a physical address with a host.
+    /// Returns the socket address if this is a physical address with a host.
     #[must_use]
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self {
@@ -177,7 +179,7 @@ impl From<SocketAddr> for IpAddress {
 }
 
 impl IpAddress {
-    /// As a socket address, if there is a host.
+    /// Converts to a socket address. Returns `None` if the host is null.
     #[must_use]
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         let mut a = SocketAddr::new(self.ip?, self.port);
@@ -187,7 +189,7 @@ impl IpAddress {
         Some(a)
     }
 
-    /// Java's hash of the host: decides the order of addresses (WIRE §3.3).
+    /// Returns Java's hash code of the host, which determines the order of physical addresses.
     #[must_use]
     pub fn java_hash(&self) -> i32 {
         match self.ip {
@@ -224,7 +226,8 @@ impl PartialOrd for IpAddress {
     }
 }
 
-/// Java's order: hash of the host as a signed number, then port; ties of unequal hosts by host.
+/// Orders as JGroups does: by the signed hash code of the host, then by port. Distinct hosts with
+/// the same hash code and port are ordered by host.
 impl Ord for IpAddress {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.java_hash(), self.port, self.ip).cmp(&(other.java_hash(), other.port, other.ip))

@@ -1,37 +1,25 @@
-//! How addresses travel (WIRE §3): one flags byte that selects the kind, then its body.
+//! Encoding of addresses: a flags byte that selects the class, followed by the body of that class.
 //!
-//! | flags | kind | body |
-//! |-------|------|------|
+//! | flags | class | body |
+//! |-------|-------|------|
 //! | 01 | null | none |
 //! | 02 | UUID | 8 bytes least significant half, 8 bytes most significant half |
-//! | 04 | SiteUUID | as ExtendedUUID, str site, str name |
-//! | 08 | SiteMaster | the same |
+//! | 04 | SiteUUID | ExtendedUUID body, str site, str name |
+//! | 08 | SiteMaster | same as SiteUUID |
 //! | 10 | IpAddress | u8 n (0, 4, 16), n bytes, i32 scope if n = 16, u16 port |
 //! | 00 | others | i16 magic, then the body of that class |
 //!
 //! Matches `Util.writeAddress` and the `writeTo` of each class.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address::Address;
-use crate::address::ExtendedUuid;
-use crate::address::FlagsUuid;
-use crate::address::IpAddress;
-use crate::address::SiteMaster;
-use crate::address::SiteUuid;
-use crate::address::Uuid;
+use crate::address::{Address, ExtendedUuid, FlagsUuid, IpAddress, SiteMaster, SiteUuid, Uuid};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::net::IpAddr;
-use core::net::Ipv4Addr;
-use core::net::Ipv6Addr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const NULL: u8 = 0x01;
 pub(crate) const UUID: u8 = 0x02;
@@ -40,8 +28,8 @@ const SITE_MASTER: u8 = 0x08;
 const IP: u8 = 0x10;
 const OTHER: u8 = 0x00;
 
-/// The smallest encoding of an address that is not null: an IpAddress without host.
-pub(crate) const MIN_ADDRESS: usize = 4;
+/// Minimum encoded size of a non-null address in bytes: an `IpAddress` without a host.
+pub(crate) const MIN_ADDRESS_LEN: usize = 4;
 
 /// Writes an address, or null.
 pub fn encode_addr(a: Option<&Address>, w: &mut impl Writer) {
@@ -54,7 +42,7 @@ pub fn encode_addr(a: Option<&Address>, w: &mut impl Writer) {
 /// Reads an address, or null.
 pub fn decode_addr(r: &mut Reader) -> Decoded<Option<Address>> {
     let flags = r.u8("address")?;
-    // The order of the tests is Java's; a writer sets one bit only.
+    // Test the bits in the same order as JGroups. Encoders set only one bit.
     let address = if flags & NULL != 0 {
         return Ok(None);
     } else if flags & UUID != 0 {
@@ -85,7 +73,7 @@ pub fn encode_ip_addr(a: Option<&IpAddress>, w: &mut impl Writer) {
     }
 }
 
-/// Reads an address that can only be an IpAddress, or null.
+/// Reads an `IpAddress` with its flags byte, or null. Any other address class is an error.
 pub fn decode_ip_addr(r: &mut Reader) -> Decoded<Option<IpAddress>> {
     match decode_addr(r)? {
         None => Ok(None),
@@ -104,17 +92,21 @@ pub fn encode_addrs(list: Option<&[Address]>, w: &mut impl Writer) {
     }
 }
 
-/// Reads a list of addresses, none of which may be null.
-pub fn decode_addrs(r: &mut Reader, what: &'static str) -> Decoded<Option<Vec<Address>>> {
-    match r.i16(what)? {
+/// Reads a nullable list of addresses. A null element is an error.
+pub fn decode_addrs(r: &mut Reader, field: &'static str) -> Decoded<Option<Vec<Address>>> {
+    match r.i16(field)? {
         -1 => Ok(None),
-        n => decode_addr_seq(r, i64::from(n), what).map(Some),
+        n => decode_addr_seq(r, i64::from(n), field).map(Some),
     }
 }
 
-/// Reads `n` addresses, none of which may be null.
-pub(crate) fn decode_addr_seq(r: &mut Reader, n: i64, what: &'static str) -> Decoded<Vec<Address>> {
-    let n = r.count(n, MIN_ADDRESS, what)?;
+/// Reads `n` addresses. A null address is an error.
+pub(crate) fn decode_addr_seq(
+    r: &mut Reader,
+    n: i64,
+    field: &'static str,
+) -> Decoded<Vec<Address>> {
+    let n = r.count(n, MIN_ADDRESS_LEN, field)?;
     let mut list = Vec::with_capacity(n);
     for _ in 0..n {
         list.push(Address::decode(r)?);
@@ -122,7 +114,7 @@ pub(crate) fn decode_addr_seq(r: &mut Reader, n: i64, what: &'static str) -> Dec
     Ok(list)
 }
 
-/// Reads a list whose elements may be null, as Java's generic list of addresses may hold.
+/// Reads a list whose elements may be null, as JGroups' generic address lists allow.
 pub fn decode_nullable_addrs(r: &mut Reader) -> Decoded<Option<Vec<Option<Address>>>> {
     let n = r.i16("address list")?;
     if n == -1 {
@@ -146,7 +138,7 @@ pub fn encode_nullable_addrs(list: Option<&[Option<Address>]>, w: &mut impl Writ
     }
 }
 
-/// An address that is not null, with its flags byte.
+/// Writes the flags byte and the body of a non-null address.
 impl Encode for Address {
     fn encode(&self, w: &mut impl Writer) {
         match self {
@@ -163,7 +155,7 @@ impl Encode for Address {
     }
 }
 
-/// An address that is not null, with its flags byte; null is an error.
+/// Reads the flags byte and the body of an address. A null address is an error.
 impl Decode for Address {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         decode_addr(r)?.ok_or_else(|| r.error("address", DecodeErrorKind::BadValue))
@@ -171,7 +163,7 @@ impl Decode for Address {
 }
 
 impl Address {
-    /// The magic id of the address's class (WIRE §7.2).
+    /// Returns the magic id of the address's JGroups class.
     #[must_use]
     pub fn magic(&self) -> i16 {
         match self {
@@ -212,8 +204,8 @@ impl Address {
         })
     }
 
-    /// About how many bytes of heap a clone of this address takes. Decoders that copy one address
-    /// into many messages account for it (see [`Reader::charge`]).
+    /// Estimates the heap bytes that a clone of this address allocates. Decoders that copy one
+    /// address into many messages pass this cost to [`Reader::charge`].
     pub(crate) fn clone_cost(&self) -> usize {
         fn text(s: Option<&String>) -> usize {
             s.map_or(0, String::len)
@@ -269,18 +261,18 @@ impl Encode for IpAddress {
 
 impl Decode for IpAddress {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "IP address";
-        let (ip, scope) = match r.u8(WHAT)? {
+        const FIELD: &str = "IP address";
+        let (ip, scope) = match r.u8(FIELD)? {
             0 => (None, 0),
-            4 => (Some(IpAddr::V4(Ipv4Addr::from(r.u32(WHAT)?))), 0),
+            4 => (Some(IpAddr::V4(Ipv4Addr::from(r.u32(FIELD)?))), 0),
             16 => {
                 let mut octets = [0u8; 16];
-                octets.copy_from_slice(r.take(16, WHAT)?);
-                (Some(IpAddr::V6(Ipv6Addr::from(octets))), r.u32(WHAT)?)
+                octets.copy_from_slice(r.take(16, FIELD)?);
+                (Some(IpAddr::V6(Ipv6Addr::from(octets))), r.u32(FIELD)?)
             }
-            n => return Err(r.error(WHAT, DecodeErrorKind::BadTag(u32::from(n)))),
+            n => return Err(r.error(FIELD, DecodeErrorKind::BadTag(u32::from(n)))),
         };
-        Ok(IpAddress { ip, scope, port: r.u16(WHAT)? })
+        Ok(IpAddress { ip, scope, port: r.u16(FIELD)? })
     }
 }
 
@@ -316,17 +308,17 @@ impl Encode for ExtendedUuid {
 
 impl Decode for ExtendedUuid {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "address entries";
+        const FIELD: &str = "address entries";
         let base = FlagsUuid::decode(r)?;
-        let n = r.u8(WHAT)?;
-        let n = r.count(i64::from(n), 2, WHAT)?;
+        let n = r.u8(FIELD)?;
+        let n = r.count(i64::from(n), 2, FIELD)?;
         let mut entries = Vec::with_capacity(n);
         for _ in 0..n {
-            let n = r.u8(WHAT)?;
-            let key = r.slice(usize::from(n), WHAT)?;
-            let value = match r.u8(WHAT)? {
+            let n = r.u8(FIELD)?;
+            let key = r.slice(usize::from(n), FIELD)?;
+            let value = match r.u8(FIELD)? {
                 0 => None,
-                n => Some(r.slice(usize::from(n), WHAT)?),
+                n => Some(r.slice(usize::from(n), FIELD)?),
             };
             entries.push((key, value));
         }

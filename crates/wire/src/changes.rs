@@ -1,52 +1,49 @@
-//! One pair of numbers for each member of a view, written as what changed since a vector that both
-//! sides have, or since nothing. Equal changes are written once and repeated by an id that means
-//! something in this list only, so no message is needed to read another one.
+//! Delta encoding of one seqno pair per view member.
+//!
+//! The pairs are encoded relative to a base vector that both sides have, or relative to zero. Each
+//! distinct change is written once and then referenced by an id. Ids are local to one list, so
+//! decoding a message never requires another message.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::digest::SeqnoPair;
 use crate::error::DecodeErrorKind;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Most members of a list: as many as a view can have on the wire.
-const MOST_MEMBERS: u64 = i16::MAX as u64;
+/// Maximum number of members in a list, equal to the maximum size of an encoded view.
+const MAX_MEMBERS: u64 = i16::MAX as u64;
 
-/// The ids of changes: none, one that is written here for the first time, and the first of those
-/// that were.
+/// Change ids: unchanged, a change defined inline, and the first id assigned to a defined change.
 const NO_CHANGE: u64 = 0;
 const FRESH: u64 = 1;
 const FIRST_KNOWN: u64 = 2;
 
-/// The pairs of a view's members, in its order, without the members.
+/// The seqno pairs of a view's members in view order, encoded relative to a base vector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     base: u64,
-    /// Neighbours differ; no run is empty.
+    /// Adjacent runs have different changes, and no run is empty.
     runs: Vec<Run>,
 }
 
-/// Members that stand one behind the other with the same change.
+/// Consecutive members with the same change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     length: u64,
     change: Option<Change>,
 }
 
-/// How a pair differs from that of the base.
+/// The difference between a pair and the corresponding pair of the base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Change {
-    /// The delivered number, minus that of the base.
+    /// The delivered seqno minus the delivered seqno of the base.
     delivered: u64,
-    /// The received number, minus the delivered one.
+    /// The received seqno minus the delivered seqno.
     ahead: u64,
 }
 
 impl Changes {
-    /// The pairs themselves, on no other vector.
+    /// Encodes `pairs` in full, without a base vector.
     #[must_use]
     pub fn full(pairs: &[SeqnoPair]) -> Self {
         let change = |pair: &SeqnoPair| {
@@ -58,12 +55,13 @@ impl Changes {
         Self::of(0, pairs.iter().map(change))
     }
 
-    /// What of `pairs` differs from the vector of this number, which counts from 1. `None` if it
-    /// belongs to another number of members, or a delivered number went back.
+    /// Encodes `pairs` relative to `base`, the vector with the given `number` (starting at 1).
+    ///
+    /// Returns `None` if `number` is 0, the lengths differ, or a delivered seqno decreased.
     #[must_use]
     pub fn since(number: u64, base: &[SeqnoPair], pairs: &[SeqnoPair]) -> Option<Self> {
-        let goes_back = |(old, new): (&SeqnoPair, &SeqnoPair)| new.delivered < old.delivered;
-        if number == 0 || base.len() != pairs.len() || base.iter().zip(pairs).any(goes_back) {
+        let decreased = |(old, new): (&SeqnoPair, &SeqnoPair)| new.delivered < old.delivered;
+        if number == 0 || base.len() != pairs.len() || base.iter().zip(pairs).any(decreased) {
             return None;
         }
         let change = |(old, new): (&SeqnoPair, &SeqnoPair)| {
@@ -77,7 +75,7 @@ impl Changes {
 
     fn of(base: u64, changes: impl Iterator<Item = Option<Change>>) -> Self {
         let mut all = Self { base, runs: Vec::new() };
-        for change in changes.take(MOST_MEMBERS as usize) {
+        for change in changes.take(MAX_MEMBERS as usize) {
             all.push(1, change);
         }
         all
@@ -90,27 +88,29 @@ impl Changes {
         }
     }
 
-    /// The number of the vector that this builds on; 0 if on none.
+    /// Returns the number of the base vector, or 0 if there is no base.
     #[must_use]
     pub fn base(&self) -> u64 {
         self.base
     }
 
-    /// How many members the view has.
+    /// Returns the number of members in the view.
     #[must_use]
     pub fn members(&self) -> u64 {
         self.runs.iter().map(|r| r.length).sum()
     }
 
-    /// How many members have another pair than in the base.
+    /// Returns the number of members whose pair differs from the base.
     #[must_use]
     pub fn changed(&self) -> u64 {
         self.runs.iter().filter(|r| r.change.is_some()).map(|r| r.length).sum()
     }
 
-    /// The pairs, for a view of `members`. `base` is the vector of the number [`base`](Self::base),
-    /// `None` if that is 0. `None` if a count differs, or a pair is none: a number is negative, or
-    /// less was received than delivered.
+    /// Reconstructs the pairs for a view with `members` members.
+    ///
+    /// `base` must be the vector numbered [`base`](Self::base), or `None` if that number is 0.
+    /// Returns `None` if the base or a member count does not match, or if a resulting pair is
+    /// invalid (a seqno would be negative, or the received seqno would be below the delivered one).
     #[must_use]
     pub fn apply(&self, base: Option<&[SeqnoPair]>, members: usize) -> Option<Vec<SeqnoPair>> {
         let fits = base.is_some() == (self.base != 0)
@@ -143,16 +143,21 @@ impl Change {
 
 /// | bytes | field |
 /// |-------|-------|
-/// | varint | the number of the vector that this builds on; 0: none |
+/// | varint | number of the base vector, or 0 for none |
 /// | varint | n, the number of members |
-/// | runs | until n members are described |
+/// | runs | repeated until n members are covered |
 ///
-/// A run: varint id × 2 + m. If m is 1 a varint follows, its length minus 2; else its length is 1.
-/// The id 0 means unchanged. The id 1 means as many changes as the run is long, each a varint that is
-/// added to the delivered number of the base and a varint, received minus delivered; they get the
-/// ids 2, 3 and so on in the order in which they are written. These mean the same change for every
-/// member of the run. A varint has 7 bits in each byte, the lowest first; the highest bit says that
-/// another byte follows.
+/// A run starts with the varint id × 2 + m. If m is 1, a varint with the run length minus 2
+/// follows; otherwise the length is 1.
+///
+/// - Id 0: the members are unchanged.
+/// - Id 1: one new change per member follows. A change is a varint to add to the delivered seqno of
+///   the base, then a varint with received minus delivered. New changes are assigned the ids 2, 3,
+///   ... in order of appearance.
+/// - Ids from 2: every member of the run has the change with that id.
+///
+/// A varint holds 7 bits per byte, least significant first. The high bit is set if another byte
+/// follows.
 impl Encode for Changes {
     fn encode(&self, w: &mut impl Writer) {
         varint(w, self.base);
@@ -165,13 +170,13 @@ impl Encode for Changes {
                 Some(change) => ids.get(change).copied(),
             };
             match (id, run.change) {
-                (Some(id), _) => begin_run(w, id, run.length),
+                (Some(id), _) => write_run_header(w, id, run.length),
                 (None, None) => {}
                 (None, Some(change)) => {
                     let mut fresh = Vec::from([change]);
                     ids.insert(change, FIRST_KNOWN + ids.len() as u64);
                     let mut last = run;
-                    // New ones that follow each other share the beginning of a run.
+                    // Consecutive new changes share one run header.
                     while last.length == 1
                         && let Some(next) = runs.peek()
                         && let Some(change) = next.change
@@ -182,13 +187,13 @@ impl Encode for Changes {
                         ids.insert(change, FIRST_KNOWN + ids.len() as u64);
                         fresh.push(change);
                     }
-                    begin_run(w, FRESH, fresh.len() as u64);
+                    write_run_header(w, FRESH, fresh.len() as u64);
                     for change in &fresh {
                         varint(w, change.delivered);
                         varint(w, change.ahead);
                     }
                     if last.length > 1 {
-                        begin_run(w, FIRST_KNOWN + ids.len() as u64 - 1, last.length - 1);
+                        write_run_header(w, FIRST_KNOWN + ids.len() as u64 - 1, last.length - 1);
                     }
                 }
             }
@@ -196,7 +201,7 @@ impl Encode for Changes {
     }
 }
 
-fn begin_run(w: &mut impl Writer, id: u64, length: u64) {
+fn write_run_header(w: &mut impl Writer, id: u64, length: u64) {
     varint(w, id << 1 | u64::from(length > 1));
     if length > 1 {
         varint(w, length - 2);
@@ -207,21 +212,21 @@ impl Decode for Changes {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let base = read_varint(r, "base")?;
         let mut left = read_varint(r, "members")?;
-        if left > MOST_MEMBERS {
+        if left > MAX_MEMBERS {
             return Err(r.error("members", DecodeErrorKind::TooLong(left)));
         }
         let mut all = Self { base, runs: Vec::new() };
         let mut known: Vec<Change> = Vec::new();
         while left > 0 {
-            let begin = read_varint(r, "run")?;
-            let length = match begin & 1 {
+            let run_header = read_varint(r, "run")?;
+            let length = match run_header & 1 {
                 0 => 1,
-                _ => read_varint(r, "length of a run")?.saturating_add(2),
+                _ => read_varint(r, "run length")?.saturating_add(2),
             };
             left = left
                 .checked_sub(length)
-                .ok_or_else(|| r.error("length of a run", DecodeErrorKind::TooLong(length)))?;
-            match begin >> 1 {
+                .ok_or_else(|| r.error("run length", DecodeErrorKind::TooLong(length)))?;
+            match run_header >> 1 {
                 NO_CHANGE => all.push(length, None),
                 FRESH => {
                     for _ in 0..length {
@@ -234,7 +239,7 @@ impl Decode for Changes {
                 id => {
                     let at = usize::try_from(id - FIRST_KNOWN).unwrap_or(usize::MAX);
                     let Some(change) = known.get(at) else {
-                        return Err(r.error("id of a change", DecodeErrorKind::BadValue));
+                        return Err(r.error("change id", DecodeErrorKind::BadValue));
                     };
                     all.push(length, Some(*change));
                 }
@@ -244,7 +249,8 @@ impl Decode for Changes {
     }
 }
 
-/// Seven bits in each byte, the lowest first; the highest bit says that another byte follows.
+/// Writes an unsigned LEB128 integer: 7 bits per byte, least significant first, with the high bit
+/// set if another byte follows.
 pub(crate) fn varint(w: &mut impl Writer, mut v: u64) {
     while v > 0x7f {
         w.u8(v as u8 | 0x80);
@@ -253,11 +259,11 @@ pub(crate) fn varint(w: &mut impl Writer, mut v: u64) {
     w.u8(v as u8);
 }
 
-/// Reads what [`varint`] writes; more than 64 bits are an error.
-pub(crate) fn read_varint(r: &mut Reader, what: &'static str) -> Decoded<u64> {
+/// Reads an integer written by [`varint`]. A value wider than 64 bits is an error.
+pub(crate) fn read_varint(r: &mut Reader, field: &'static str) -> Decoded<u64> {
     let mut v = 0u64;
     for shift in (0..64).step_by(7) {
-        let byte = r.u8(what)?;
+        let byte = r.u8(field)?;
         let bits = u64::from(byte & 0x7f);
         if shift == 63 && bits > 1 {
             break;
@@ -267,5 +273,5 @@ pub(crate) fn read_varint(r: &mut Reader, what: &'static str) -> Decoded<u64> {
             return Ok(v);
         }
     }
-    Err(r.error(what, DecodeErrorKind::BadValue))
+    Err(r.error(field, DecodeErrorKind::BadValue))
 }

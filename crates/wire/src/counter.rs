@@ -1,134 +1,144 @@
-//! What members say to each other about counters: the payload under the header of COUNTER, which is
-//! empty itself (WIRE §23). The payload of a BytesMessage: one byte says whether it is a request or
-//! a response, one which. Matches `COUNTER.requestToBuffer` and `COUNTER.responseToBuffer`.
+//! Payloads of the COUNTER protocol, whose header has no body.
+//!
+//! Each payload is carried in a `BytesMessage` and starts with two bytes: request or response, then
+//! the type. Matches `COUNTER.requestToBuffer` and `COUNTER.responseToBuffer`.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Something said about counters.
+/// A COUNTER request or response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CounterPayload {
-    /// To the coordinator: do this, and answer.
+    /// A request to the coordinator to perform an operation and reply.
     Ask {
-        /// Who asks, and its number for it.
+        /// The requester and its request id.
         owner: CounterOwner,
-        /// About which counter.
+        /// The name of the counter.
         name: String,
-        /// What.
-        ask: CounterAsk,
+        /// The operation to perform.
+        ask: CounterOperation,
     },
-    /// From the coordinator to a backup: the counter has this value. It counts if its version is
-    /// higher than the known one.
+    /// A counter value, sent by the coordinator to a backup. The backup applies it only if the
+    /// version is higher than its own.
     Update(NamedCounter),
-    /// From a new coordinator to all: this is what I have; tell me what is newer.
+    /// The counters of a new coordinator, multicast to ask the members for newer values.
     Reconcile(Vec<NamedCounter>),
-    /// From a new coordinator to all: send me what is not answered.
+    /// A multicast from a new coordinator that asks the members to resend their pending requests.
     ResendPending,
-    /// To an asker: it was done.
+    /// The response to a successful request.
     Value {
-        /// Whose request.
+        /// The requester and its request id.
         owner: CounterOwner,
-        /// The value; of a comparison, that before it.
+        /// The counter value. For compare-and-set, this is the value before the operation.
         value: i64,
-        /// The version.
+        /// The counter version.
         version: i64,
     },
-    /// To an asker: it was not done.
+    /// The response to a failed request.
     Failed {
-        /// Whose request.
+        /// The requester and its request id.
         owner: CounterOwner,
-        /// Why.
+        /// The error message.
         error: Option<String>,
     },
-    /// To a new coordinator: this is newer here.
-    Newer(Vec<NamedCounter>),
-    /// To an asker: what a function of Java's returned, which only Java can read.
+    /// The response to `Reconcile`: the counters for which the sender has a newer version.
+    ReconcileResponse(Vec<NamedCounter>),
+    /// The result of a Java update function. The result is a Java object and is not decoded.
     FunctionResult {
-        /// Whose request.
+        /// The requester and its request id.
         owner: CounterOwner,
     },
 }
 
-/// Who asked, and the number of the request there.
+/// The identity of a request: the requester and its request id (JGroups `Owner`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterOwner {
-    /// Who; Java's can be null.
+    /// The requester. JGroups may send null.
     pub member: Option<Address>,
-    /// The number.
+    /// The request id, assigned by the requester.
     pub request: i64,
 }
 
-/// What is asked of the coordinator.
+/// A counter operation requested of the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CounterAsk {
-    /// The value; if there is no such counter there is one from now on, with this value.
+pub enum CounterOperation {
+    /// Returns the value, first creating the counter with the given value if it does not exist.
     GetOrCreate(i64),
-    /// There is no such counter from now on. Java does not answer it.
+    /// Deletes the counter. JGroups sends no response.
     Delete,
-    /// It has this value.
+    /// Sets the counter to the given value.
     Set(i64),
-    /// It has the value `update` if it has the value `expected`.
+    /// Sets the counter to `update` if its value is `expected`.
     CompareAndSet {
-        /// What it must be.
+        /// The required current value.
         expected: i64,
-        /// What it becomes.
+        /// The new value.
         update: i64,
     },
-    /// It grows by this. 0 changes nothing, not even the version.
+    /// Adds the given delta. A delta of 0 changes neither the value nor the version.
     AddAndGet(i64),
-    /// A function of Java's, which only Java can carry out.
+    /// Applies a Java update function, which only a JGroups member can execute.
     Function,
 }
 
-/// The value of a counter.
+/// A counter with its value and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedCounter {
-    /// Its name.
+    /// The name of the counter.
     pub name: String,
-    /// Its value.
+    /// The current value.
     pub value: i64,
-    /// How often it was changed; 1 when it is new.
+    /// The version, which is 1 for a new counter and increases with every change.
     pub version: i64,
 }
 
 const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
-/// A name, a value and a version, as short as can be.
-const SHORTEST: usize = 3;
+/// Minimum encoded size of a name, value and version, in bytes.
+const MIN_COUNTER_LEN: usize = 3;
 
-/// | bytes | field |
-/// |-------|-------|
-/// | 1 | 1 request, 2 response |
-/// | 1 | which |
-/// | … | see WIRE §23 |
+/// The first byte is 1 for a request and 2 for a response. The second byte is the type, and the
+/// body follows. An owner is an addr and a clong request id; values and versions are clongs.
+///
+/// | bytes | JGroups type | body |
+/// |-------|--------------|------|
+/// | 1, 0 | GET_OR_CREATE | owner, str name, initial value |
+/// | 1, 1 | DELETE | owner, str name |
+/// | 1, 2 | SET | owner, str name, value |
+/// | 1, 3 | COMPARE_AND_SET | owner, str name, expected value, new value |
+/// | 1, 4 | ADD_AND_GET | owner, str name, delta |
+/// | 1, 5 | UPDATE | str name, value, version |
+/// | 1, 6 | RECONCILE | i32 n, n str names, n values, n versions |
+/// | 1, 7 | RESEND_PENDING_REQUESTS | none |
+/// | 1, 8 | UPDATE_FUNCTION | owner, str name, Java object |
+/// | 2, 0 | VALUE | owner, value, version |
+/// | 2, 1 | EXCEPTION | owner, str error |
+/// | 2, 2 | RECONCILE | same as the request |
+/// | 2, 3 | UPDATE_FUNCTION | owner, Java object |
 impl Encode for CounterPayload {
     fn encode(&self, w: &mut impl Writer) {
-        let (kind, which) = self.tags();
+        let (kind, subtype) = self.tags();
         w.u8(kind);
-        w.u8(which);
+        w.u8(subtype);
         match self {
             CounterPayload::Ask { owner, name, ask } => {
                 owner.encode(w);
                 w.str(Some(name));
                 match ask {
-                    CounterAsk::GetOrCreate(v) | CounterAsk::Set(v) | CounterAsk::AddAndGet(v) => {
+                    CounterOperation::GetOrCreate(v)
+                    | CounterOperation::Set(v)
+                    | CounterOperation::AddAndGet(v) => {
                         w.clong(*v);
                     }
-                    CounterAsk::CompareAndSet { expected, update } => {
+                    CounterOperation::CompareAndSet { expected, update } => {
                         w.clong(*expected);
                         w.clong(*update);
                     }
-                    CounterAsk::Delete | CounterAsk::Function => {}
+                    CounterOperation::Delete | CounterOperation::Function => {}
                 }
             }
             CounterPayload::Update(c) => {
@@ -136,7 +146,9 @@ impl Encode for CounterPayload {
                 w.clong(c.value);
                 w.clong(c.version);
             }
-            CounterPayload::Reconcile(list) | CounterPayload::Newer(list) => encode_list(list, w),
+            CounterPayload::Reconcile(list) | CounterPayload::ReconcileResponse(list) => {
+                encode_list(list, w)
+            }
             CounterPayload::ResendPending => {}
             CounterPayload::Value { owner, value, version } => {
                 owner.encode(w);
@@ -158,12 +170,12 @@ impl CounterPayload {
             CounterPayload::Ask { ask, .. } => (
                 REQUEST,
                 match ask {
-                    CounterAsk::GetOrCreate(_) => 0,
-                    CounterAsk::Delete => 1,
-                    CounterAsk::Set(_) => 2,
-                    CounterAsk::CompareAndSet { .. } => 3,
-                    CounterAsk::AddAndGet(_) => 4,
-                    CounterAsk::Function => 8,
+                    CounterOperation::GetOrCreate(_) => 0,
+                    CounterOperation::Delete => 1,
+                    CounterOperation::Set(_) => 2,
+                    CounterOperation::CompareAndSet { .. } => 3,
+                    CounterOperation::AddAndGet(_) => 4,
+                    CounterOperation::Function => 8,
                 },
             ),
             CounterPayload::Update(_) => (REQUEST, 5),
@@ -171,7 +183,7 @@ impl CounterPayload {
             CounterPayload::ResendPending => (REQUEST, 7),
             CounterPayload::Value { .. } => (RESPONSE, 0),
             CounterPayload::Failed { .. } => (RESPONSE, 1),
-            CounterPayload::Newer(_) => (RESPONSE, 2),
+            CounterPayload::ReconcileResponse(_) => (RESPONSE, 2),
             CounterPayload::FunctionResult { .. } => (RESPONSE, 3),
         }
     }
@@ -180,24 +192,24 @@ impl CounterPayload {
 impl Decode for CounterPayload {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let kind = r.u8("COUNTER kind")?;
-        let which = r.u8("COUNTER type")?;
-        Ok(match (kind, which) {
+        let subtype = r.u8("COUNTER type")?;
+        Ok(match (kind, subtype) {
             (REQUEST, 0..=4 | 8) => {
                 let owner = CounterOwner::decode(r)?;
                 let name = read_name(r)?;
-                let ask = match which {
-                    0 => CounterAsk::GetOrCreate(r.clong("initial value")?),
-                    1 => CounterAsk::Delete,
-                    2 => CounterAsk::Set(r.clong("value")?),
-                    3 => CounterAsk::CompareAndSet {
+                let ask = match subtype {
+                    0 => CounterOperation::GetOrCreate(r.clong("initial value")?),
+                    1 => CounterOperation::Delete,
+                    2 => CounterOperation::Set(r.clong("value")?),
+                    3 => CounterOperation::CompareAndSet {
                         expected: r.clong("expected value")?,
                         update: r.clong("update")?,
                     },
-                    4 => CounterAsk::AddAndGet(r.clong("delta")?),
+                    4 => CounterOperation::AddAndGet(r.clong("delta")?),
                     _ => {
-                        // What follows is an object of Java's.
+                        // Skip the function, which is a Java object.
                         r.rest();
-                        CounterAsk::Function
+                        CounterOperation::Function
                     }
                 };
                 CounterPayload::Ask { owner, name, ask }
@@ -217,21 +229,21 @@ impl Decode for CounterPayload {
             (RESPONSE, 1) => {
                 CounterPayload::Failed { owner: CounterOwner::decode(r)?, error: r.str("error")? }
             }
-            (RESPONSE, 2) => CounterPayload::Newer(decode_list(r)?),
+            (RESPONSE, 2) => CounterPayload::ReconcileResponse(decode_list(r)?),
             (RESPONSE, 3) => {
                 let owner = CounterOwner::decode(r)?;
                 r.rest();
                 CounterPayload::FunctionResult { owner }
             }
             _ => {
-                let tag = u32::from(kind) << 8 | u32::from(which);
+                let tag = u32::from(kind) << 8 | u32::from(subtype);
                 return Err(r.error("COUNTER type", DecodeErrorKind::BadTag(tag)));
             }
         })
     }
 }
 
-/// addr member, clong request. Matches `Owner.writeTo`.
+/// addr member, clong request id. Matches `Owner.writeTo`.
 impl Encode for CounterOwner {
     fn encode(&self, w: &mut impl Writer) {
         encode_addr(self.member.as_ref(), w);
@@ -241,7 +253,7 @@ impl Encode for CounterOwner {
 
 impl Decode for CounterOwner {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        Ok(CounterOwner { member: decode_addr(r)?, request: r.clong("request number")? })
+        Ok(CounterOwner { member: decode_addr(r)?, request: r.clong("request id")? })
     }
 }
 
@@ -249,7 +261,8 @@ fn read_name(r: &mut Reader) -> Decoded<String> {
     r.str("counter name")?.ok_or_else(|| r.error("counter name", DecodeErrorKind::BadValue))
 }
 
-/// i32 count, the names, the values, the versions. Matches `COUNTER.writeReconciliation`.
+/// Writes an i32 count, then all names, all values and all versions. Matches
+/// `COUNTER.writeReconciliation`.
 fn encode_list(list: &[NamedCounter], w: &mut impl Writer) {
     w.i32(list.len() as i32);
     list.iter().for_each(|c| w.str(Some(&c.name)));
@@ -259,7 +272,7 @@ fn encode_list(list: &[NamedCounter], w: &mut impl Writer) {
 
 fn decode_list(r: &mut Reader) -> Decoded<Vec<NamedCounter>> {
     let n = r.i32("counters")?;
-    let n = r.count(i64::from(n), SHORTEST, "counters")?;
+    let n = r.count(i64::from(n), MIN_COUNTER_LEN, "counters")?;
     let mut list = Vec::new();
     for _ in 0..n {
         list.push(NamedCounter { name: read_name(r)?, value: 0, version: 0 });

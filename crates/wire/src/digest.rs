@@ -1,35 +1,30 @@
-//! Digests: per member the highest delivered and highest received sequence number (WIRE §8.5),
-//! and lists of missing numbers (§8.7).
+//! Digests (the highest delivered and received seqno per member) and lists of missing seqnos.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::MIN_ADDRESS;
+use crate::address_codec::MIN_ADDRESS_LEN;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec;
 use alloc::vec::Vec;
 
 /// Highest delivered and highest received sequence number of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SeqnoPair {
-    /// Highest number up to which everything was delivered.
+    /// The highest seqno up to which all messages were delivered.
     pub delivered: i64,
-    /// Highest number received.
+    /// The highest seqno received.
     pub received: i64,
 }
 
-/// A full digest: it names its members.
+/// A digest that includes the member addresses (JGroups `Digest`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     /// One entry per member.
     pub entries: Vec<(Address, SeqnoPair)>,
 }
 
-/// A reference digest: the numbers in the order of a view's members; useless without that view.
-/// A type of its own, so that it cannot be read against the wrong view by accident.
+/// A digest without member addresses, whose pairs follow the member order of a view.
+///
+/// This is a separate type so that it cannot be interpreted against the wrong view by accident.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefDigest {
     /// One pair per member of the view.
@@ -37,7 +32,7 @@ pub struct RefDigest {
 }
 
 impl RefDigest {
-    /// The full digest for `members`; `None` if the counts differ.
+    /// Combines the pairs with `members` into a full digest. Returns `None` if the lengths differ.
     #[must_use]
     pub fn resolve(&self, members: &[Address]) -> Option<Digest> {
         (members.len() == self.seqnos.len()).then(|| Digest {
@@ -46,25 +41,25 @@ impl RefDigest {
     }
 }
 
-/// A set of sequence numbers as a bitmap above an offset.
+/// A set of sequence numbers, stored as a bitmap relative to an offset (JGroups `SeqnoList`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeqnoList {
-    /// The number that bit 0 stands for.
+    /// The seqno represented by bit 0.
     pub offset: i64,
-    /// How many bits count.
+    /// The number of valid bits.
     pub size: u32,
-    /// The bits, least significant first.
+    /// The bitmap, least significant bit first.
     pub words: Vec<u64>,
 }
 
 impl SeqnoList {
-    /// An empty list that can hold `size` numbers from `offset` on.
+    /// Creates an empty list that can hold `size` seqnos starting at `offset`.
     #[must_use]
     pub fn new(offset: i64, size: u32) -> Self {
         Self { offset, size, words: vec![0; size.div_ceil(64) as usize] }
     }
 
-    /// Adds `seqno`; false if it is out of range.
+    /// Adds `seqno`. Returns `false` if it is out of range.
     pub fn insert(&mut self, seqno: i64) -> bool {
         let bit = seqno.wrapping_sub(self.offset);
         if bit < 0 || bit >= i64::from(self.size) {
@@ -74,7 +69,7 @@ impl SeqnoList {
         true
     }
 
-    /// The numbers, ascending.
+    /// Returns the seqnos in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = i64> + '_ {
         let size = self.size as usize;
         self.words.iter().enumerate().flat_map(move |(w, word)| {
@@ -85,20 +80,21 @@ impl SeqnoList {
         })
     }
 
-    /// How many numbers are in the list.
+    /// Returns the number of seqnos in the list.
     #[must_use]
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether no number is in the list.
+    /// Returns whether the list contains no seqnos.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.words.iter().all(|w| *w == 0)
     }
 }
 
-/// The smallest list that holds exactly `seqnos`, which must ascend and span less than 2³² numbers.
+/// Builds the smallest list that holds `seqnos`, which must be ascending and span fewer than 2³²
+/// values.
 impl FromIterator<i64> for SeqnoList {
     fn from_iter<I: IntoIterator<Item = i64>>(seqnos: I) -> Self {
         let seqnos: Vec<i64> = seqnos.into_iter().collect();
@@ -130,7 +126,7 @@ impl Encode for Digest {
 impl Decode for Digest {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let n = r.i16("digest members")?.max(0);
-        let n = r.count(i64::from(n), MIN_ADDRESS + 1, "digest members")?;
+        let n = r.count(i64::from(n), MIN_ADDRESS_LEN + 1, "digest members")?;
         let mut entries = Vec::with_capacity(n);
         for _ in 0..n {
             entries.push((Address::decode(r)?, SeqnoPair::default()));
@@ -170,7 +166,7 @@ impl Decode for RefDigest {
 /// | bytes | field |
 /// |-------|-------|
 /// | 4 | size in bits |
-/// | 8 | offset: the number that bit 0 stands for |
+/// | 8 | offset: the seqno represented by bit 0 |
 /// | 8 × ⌈size / 64⌉ | the words; bit i is bit i mod 64 of word i / 64 |
 impl Encode for SeqnoList {
     fn encode(&self, w: &mut impl Writer) {

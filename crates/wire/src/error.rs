@@ -1,16 +1,15 @@
-//! Why bytes could not be read. One small `Copy` value: decoding never allocates to fail.
+//! Decoding errors. The error type is small and `Copy`, so reporting a failure never allocates.
 
 use core::fmt;
 
-/// What went wrong, where: `what` names the field being read, `at` the offset from the start of
-/// the buffer that was handed to the decoder.
+/// An error that describes why and where decoding failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError {
     /// The field or object that was being read.
     pub what: &'static str,
-    /// What is wrong with it.
+    /// The cause of the failure.
     pub kind: DecodeErrorKind,
-    /// Byte offset at which reading stopped.
+    /// The byte offset at which decoding stopped, from the start of the decoder's input.
     pub at: usize,
 }
 
@@ -18,23 +17,23 @@ pub struct DecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeErrorKind {
-    /// The buffer ended before the field did.
+    /// The input ended in the middle of a field.
     Short,
-    /// Bytes were left over after the object.
+    /// The given number of bytes remained after the object.
     Trailing(usize),
-    /// A tag, type or presence byte has no meaning here.
+    /// A tag, type or presence byte has an invalid value.
     BadTag(u32),
-    /// A header whose class (magic id) is not known; the rest of the frame is unreadable.
+    /// A header has an unknown magic id, which makes the rest of the frame unreadable.
     UnknownHeader(i16),
-    /// A length or count that the remaining bytes cannot hold.
+    /// A length or count exceeds the remaining input or a decoder limit.
     TooLong(u64),
-    /// A packet of another, incompatible version.
+    /// The peer uses an incompatible JGroups version.
     Version(u16),
-    /// Text that is not what it should be.
+    /// A string is not validly encoded.
     BadText,
-    /// Objects nested deeper than any sender of this format nests them.
+    /// Objects are nested more deeply than any legitimate sender nests them.
     TooDeep,
-    /// The field is syntactically fine, but its value is not possible.
+    /// The field is well-formed, but its value is invalid.
     BadValue,
 }
 
@@ -42,14 +41,14 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, at, .. } = self;
         match self.kind {
-            DecodeErrorKind::Short => write!(f, "{what}: ends too early at byte {at}"),
-            DecodeErrorKind::Trailing(n) => write!(f, "{what}: {n} bytes too many at byte {at}"),
+            DecodeErrorKind::Short => write!(f, "{what}: unexpected end of input at byte {at}"),
+            DecodeErrorKind::Trailing(n) => write!(f, "{what}: {n} trailing bytes at byte {at}"),
             DecodeErrorKind::BadTag(t) => write!(f, "{what}: unknown tag {t} at byte {at}"),
             DecodeErrorKind::UnknownHeader(m) => {
                 write!(f, "{what}: unknown header class (magic id {m}) at byte {at}")
             }
             DecodeErrorKind::TooLong(n) => {
-                write!(f, "{what}: length {n} at byte {at} is more than the bytes that follow")
+                write!(f, "{what}: length {n} at byte {at} exceeds the input or a limit")
             }
             DecodeErrorKind::Version(v) => write!(
                 f,
@@ -58,9 +57,9 @@ impl fmt::Display for DecodeError {
                 (v >> 6) & 31,
                 v & 63
             ),
-            DecodeErrorKind::BadText => write!(f, "{what}: malformed text at byte {at}"),
+            DecodeErrorKind::BadText => write!(f, "{what}: malformed string at byte {at}"),
             DecodeErrorKind::TooDeep => write!(f, "{what}: nested too deeply at byte {at}"),
-            DecodeErrorKind::BadValue => write!(f, "{what}: impossible value at byte {at}"),
+            DecodeErrorKind::BadValue => write!(f, "{what}: invalid value at byte {at}"),
         }
     }
 }

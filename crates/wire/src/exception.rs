@@ -1,13 +1,10 @@
-//! Exceptions as JGroups writes them (WIRE §9.5): the payload of a failed state transfer. They are
-//! text to be shown; nothing is ever instantiated from them.
+//! Exceptions in JGroups' own encoding, used as the payload of a failed state transfer.
+//!
+//! Exceptions are decoded as text for display only; nothing is instantiated from them.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,32 +12,32 @@ use alloc::vec::Vec;
 /// An exception that was thrown at a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exception {
-    /// What is described is the cause of an InvocationTargetException.
+    /// Whether this exception was the cause of an `InvocationTargetException`.
     pub invocation_target: bool,
-    /// The class.
+    /// The class name.
     pub class: Option<String>,
-    /// The message.
+    /// The detail message.
     pub message: Option<String>,
-    /// The stack, innermost call first.
+    /// The stack trace, innermost frame first.
     pub frames: Vec<StackFrame>,
-    /// What caused it.
+    /// The exception that caused this one.
     pub cause: Option<Box<Exception>>,
 }
 
-/// One call on the stack of an [`Exception`].
+/// One frame in the stack trace of an [`Exception`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StackFrame {
-    /// The class.
+    /// The class name.
     pub class: Option<String>,
-    /// The method.
+    /// The method name.
     pub method: Option<String>,
     /// The source file.
     pub file: Option<String>,
-    /// The line; negative where Java does not know it (−2: a native method).
+    /// The line number. Negative if unknown; −2 denotes a native method.
     pub line: i32,
 }
 
-/// How many causes may follow each other; Java's chains have a handful.
+/// Maximum length of a cause chain. Real chains have only a few causes.
 const MAX_CAUSES: usize = 32;
 
 impl Exception {
@@ -52,7 +49,7 @@ impl Exception {
     /// | 1 | cause of an InvocationTargetException |
     /// | str, str | class, message |
     /// | 2 | number of stack frames; each str class, str method, str file, cint line |
-    /// | 1 | has a cause, which follows in this form |
+    /// | 1 | whether a cause follows, in this same layout |
     pub fn encode_nullable(exception: Option<&Exception>, w: &mut impl Writer) {
         w.bool(exception.is_none());
         if let Some(exception) = exception {
@@ -114,7 +111,7 @@ impl Exception {
     }
 }
 
-/// An exception that is not null.
+/// Writes a non-null exception.
 impl Encode for Exception {
     fn encode(&self, w: &mut impl Writer) {
         Exception::encode_nullable(Some(self), w);

@@ -1,54 +1,59 @@
-//! Message flags that travel, and hints that do not (WIRE §6.3).
+//! Message flags, which are transmitted, and hints, which are local to a process.
 
 use bitflags::bitflags;
 
 bitflags! {
-    /// Flags of a message as they travel.
+    /// Message flags as encoded on the wire (JGroups `Message.Flag`).
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Flags: u16 {
         /// Out of band: delivered on arrival, unordered.
         const OOB = 0x0001;
-        /// Dispatched on its own at the receiver.
+        /// The receiver dispatches the message individually.
         const DONT_BUNDLE = 0x0002;
-        /// Not subject to flow control.
+        /// Exempt from flow control.
         const NO_FC = 0x0004;
-        /// No sequence number: may be lost.
+        /// Sent without a sequence number, so the message may be lost.
         const NO_RELIABILITY = 0x0010;
         /// Bypasses total order.
         const NO_TOTAL_ORDER = 0x0020;
         /// Never relayed to other sites.
         const NO_RELAY = 0x0040;
-        /// The sender waits for acknowledgements of all receivers.
+        /// The sender waits for acknowledgements from all receivers.
         const RSVP = 0x0080;
-        /// As RSVP, but the call returns at once.
+        /// Like `RSVP`, but the send returns immediately.
         const RSVP_NB = 0x0100;
         /// Passes a closed barrier.
         const SKIP_BARRIER = 0x0400;
         /// The payload is a serialised object.
         const SERIALIZED = 0x0800;
-        /// Bits without a name are kept as they came.
+        /// Unknown bits are preserved.
         const _ = !0;
     }
 }
 
 bitflags! {
-    /// Hints about a message inside one process; never on the wire.
+    /// Process-local flags of a message. Hints are never encoded.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Hints: u8 {
-        /// An out-of-band message that was already handed up.
+        /// The out-of-band message was already delivered.
         const OOB_DELIVERED = 1;
-        /// The sender does not want its own copy.
+        /// The message is not looped back to its sender.
         const DONT_LOOPBACK = 2;
         /// Fail instead of waiting for credit.
         const DONT_BLOCK = 4;
-        /// The state that its receiver was given contains what it did.
+        /// The state that the receiver obtained by state transfer already includes the effect of
+        /// this message.
         const IN_STATE = 8;
-        /// Of no use in another view: does not wait for credit beyond the next one.
+        /// The message is valid only in the current view, so it stops waiting for credit at the
+        /// next view change.
         const IN_THIS_VIEW = 16;
-        /// The state that its receiver was given lacks it, and contains later messages of its sender.
+        /// The state that the receiver obtained by state transfer lacks this message, but includes
+        /// later messages from the same sender.
         const MISSING_FROM_STATE = 32;
-        /// Protocol traffic that never waits for room in a send window. The sending protocol bounds
-        /// its volume.
+        /// The sender waits for a reply, so a leave need not confirm the delivery.
+        const AWAITED = 64;
+        /// Protocol traffic that never waits for capacity in a send window. The sending protocol
+        /// bounds its volume.
         const CONTROL = 128;
     }
 }

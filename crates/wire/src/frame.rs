@@ -1,19 +1,10 @@
-//! Packets: what one datagram or one TCP frame holds (WIRE §5.1).
+//! Packets: the content of one datagram or one TCP frame.
 
-use crate::Address;
-use crate::Counter;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Message;
-use crate::Reader;
-use crate::Version;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
 use crate::message_codec::decode_messages;
 use crate::primitive::WriteExt;
+use crate::{Address, Context, Counter, Decode, Decoded, Encode, Message, Reader, Version, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -22,22 +13,22 @@ use bytes::Bytes;
 pub struct Frame {
     /// The sender's version.
     pub version: Version,
-    /// Whether the packet is for the whole group.
+    /// Whether the packet is addressed to the whole group.
     pub multicast: bool,
-    /// What is in it.
+    /// The message or messages in the packet.
     pub body: FrameBody,
 }
 
 /// The content of a [`Frame`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum FrameBody {
-    /// One message.
+    /// A single message.
     Single(Message),
-    /// A list.
+    /// A list of messages (a JGroups message batch).
     List {
-        /// Destination of all; `None`: the group.
+        /// The destination of all messages, or `None` for the group.
         dest: Option<Address>,
-        /// Source of every message that does not name its own.
+        /// The source of every message that does not specify its own.
         src: Option<Address>,
         /// Cluster name.
         cluster: Option<Bytes>,
@@ -50,12 +41,19 @@ const LIST: u8 = 1;
 const MULTICAST: u8 = 2;
 
 impl Frame {
-    /// Reads a packet that fills `bytes`. The version comes first: of an incompatible packet
-    /// nothing else is looked at. Payloads are slices of `bytes`.
+    /// Decodes a packet that occupies all of `bytes`.
+    ///
+    /// The version is checked first, and an incompatible packet is not parsed further. Payloads are
+    /// slices of `bytes`.
     pub fn decode(bytes: Bytes) -> Decoded<Frame> {
-        let mut r = Reader::new(bytes);
+        Self::decode_in(Context::default(), bytes)
+    }
+
+    /// Like [`Frame::decode`], for the wire format that `context` selects.
+    pub fn decode_in(context: Context, bytes: Bytes) -> Decoded<Frame> {
+        let mut r = Reader::new(bytes).with_context(context);
         let version = Version::decode(&mut r)?;
-        if !version.compatible() {
+        if !context.accepts(version) {
             return Err(r.error("packet", DecodeErrorKind::Version(version.0)));
         }
         let flags = r.u8("packet flags")?;
@@ -73,7 +71,7 @@ impl Frame {
         Ok(Frame { version, multicast: flags & MULTICAST != 0, body })
     }
 
-    /// The messages in the packet.
+    /// Returns the messages in the packet.
     #[must_use]
     pub fn messages(&self) -> &[Message] {
         match &self.body {
@@ -117,28 +115,29 @@ fn encode_start(version: Version, multicast: bool, list: bool, w: &mut impl Writ
     w.u8(if list { LIST } else { 0 } | if multicast { MULTICAST } else { 0 });
 }
 
-/// Writes packets straight from borrowed messages, without building a [`Frame`]: the way out of a
-/// transport.
+/// An encoder that writes packets from borrowed messages without building a [`Frame`]. Used on the
+/// transport's send path.
 #[derive(Clone, Copy, Debug)]
 pub struct FrameWriter<'a> {
-    /// The version to present.
+    /// The version to advertise.
     pub version: Version,
-    /// Whether the packet is for the whole group.
+    /// Whether the packet is addressed to the whole group.
     pub multicast: bool,
-    /// Destination of all messages; `None`: the group.
+    /// The destination of all messages, or `None` for the group.
     pub dest: Option<&'a Address>,
-    /// Their sender.
+    /// The sender of the messages.
     pub src: Option<&'a Address>,
     /// Cluster name.
     pub cluster: Option<&'a [u8]>,
 }
 
 impl<'a> FrameWriter<'a> {
-    /// Packets of this version from `src` in `cluster`, to the group if there is no `dest`.
+    /// Creates a writer for packets from `src` to `dest` (`None` for the group) in `cluster`, with
+    /// version [`Version::CURRENT`].
     #[must_use]
     pub fn new(dest: Option<&'a Address>, src: &'a Address, cluster: &'a [u8]) -> Self {
         Self {
-            version: Version::OURS,
+            version: Version::CURRENT,
             multicast: dest.is_none(),
             dest,
             src: Some(src),
@@ -165,7 +164,7 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
-    /// The number of bytes of a list packet before its first message.
+    /// Returns the number of bytes that precede the first message in a list packet.
     #[must_use]
     pub fn list_start_len(&self) -> usize {
         let mut n = Counter::default();
@@ -173,13 +172,13 @@ impl<'a> FrameWriter<'a> {
         n.0
     }
 
-    /// The number of bytes that `message` adds to a list packet.
+    /// Returns the number of bytes that `message` adds to a list packet.
     #[must_use]
     pub fn listed_len(&self, message: &Message) -> usize {
         message.listed_len(self.src)
     }
 
-    /// The number of bytes of a packet with this one message.
+    /// Returns the size in bytes of a packet that contains only `message`.
     #[must_use]
     pub fn single_len(&self, message: &Message) -> usize {
         let mut n = Counter::default();

@@ -1,48 +1,35 @@
-//! Entry points for fuzzers and for the bounded run that tests make of the same code: each takes
-//! any bytes, must not panic, and checks that a value which was read is read again from its own
-//! encoding.
+//! Entry points shared by the fuzz targets and the bounded mutation tests.
+//!
+//! Each function accepts arbitrary bytes, which must not cause a panic, and checks that every
+//! decoded value round-trips through its encoding.
 
-use crate::CounterPayload;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Exception;
-use crate::Frame;
-use crate::Header;
-use crate::JoinRsp;
-use crate::Message;
-use crate::MethodCall;
-use crate::PingData;
-use crate::ProtId;
-use crate::Reader;
-use crate::StablePayload;
-use crate::Value;
-use crate::View;
-use crate::ViewDigest;
-use crate::tcp::StreamDecoder;
-use crate::tcp::StreamItem;
+use crate::tcp::{StreamDecoder, StreamItem};
+use crate::{
+    Context, CounterPayload, Decode, Decoded, Encode, Exception, Frame, Header, JoinRsp, Message,
+    MethodCall, PingData, ProtId, Reader, StablePayload, Value, View, ViewDigest,
+};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt::Debug;
 
-/// Frames above this are refused in [`tcp_stream`].
+/// Maximum frame size that [`tcp_stream`] accepts, in bytes.
 const MAX_FRAME: usize = 1 << 16;
 
-/// A packet, which is what it is whether it is read as a row or not.
+/// Decodes a packet, and checks that the message run decoder agrees with the general decoder.
 pub fn frame(data: &[u8]) {
     let packet = Bytes::copy_from_slice(data);
-    if let Some((start, payloads)) = crate::RunStart::decode(&packet) {
+    if let Some((start, payloads)) = crate::RunStart::decode(Context::default(), &packet) {
         let frame = Frame::decode(packet.clone());
-        let numbered = |m: &Message| {
+        let matches_run = |m: &Message| {
             m.src == Some(start.src.into()) && m.headers.len() == 2 + usize::from(start.wrapped)
         };
-        let all = frame.as_ref().is_ok_and(|f| f.messages().iter().all(numbered));
-        assert!(all, "a row is something else");
+        let all = frame.as_ref().is_ok_and(|f| f.messages().iter().all(matches_run));
+        assert!(all, "run and frame decoders disagree on source or headers");
         let bodies = frame.iter().flat_map(|f| f.messages()).map(|m| m.body.as_bytes());
-        assert!(bodies.eq(payloads.iter().map(Some)), "a row has other payloads");
+        assert!(bodies.eq(payloads.iter().map(Some)), "run and frame payloads differ");
         for m in frame.iter().flat_map(|f| f.messages()).filter(|_| start.wrapped) {
             let bytes = m.body.as_bytes().cloned().unwrap_or_default();
-            let short = crate::Wrapped::read(&bytes).map(|w| {
+            let fast_path = crate::Wrapped::read(&bytes).map(|w| {
                 let inner = Message::multicast(crate::Body::bytes(bytes.slice_ref(w.payload)));
                 assert_eq!(m.headers.get(ProtId::SEQUENCER), Some(&w.header()));
                 Message {
@@ -51,21 +38,21 @@ pub fn frame(data: &[u8]) {
                 }
             });
             assert_eq!(
-                short,
+                fast_path,
                 Message::from_bytes(bytes).ok(),
-                "a wrapped message is something else"
+                "wrapped and general message decoders disagree"
             );
         }
     }
     if let Ok(frame) = Frame::decode(packet) {
-        let again = Frame::decode(frame.to_bytes());
-        assert_eq!(again.as_ref(), Ok(&frame), "a packet changes when it is encoded");
-        assert!(!crate::show_frame(&frame).is_empty(), "a packet has no text");
+        let redecoded = Frame::decode(frame.to_bytes());
+        assert_eq!(redecoded.as_ref(), Ok(&frame), "packet does not round-trip");
+        assert!(!crate::show_frame(&frame).is_empty(), "packet is rendered as empty text");
         let _ = frame.messages().iter().map(Message::length).sum::<usize>();
     }
 }
 
-/// A header: i16 protocol id, i16 magic id, body.
+/// Decodes a header: i16 protocol id, i16 magic id, body.
 pub fn header(data: &[u8]) {
     fn read(r: &mut Reader) -> Decoded<(ProtId, Header)> {
         let prot = ProtId(r.i16("protocol id")?);
@@ -76,66 +63,66 @@ pub fn header(data: &[u8]) {
         let mut out = Vec::new();
         out.extend_from_slice(&prot.0.to_be_bytes());
         header.encode(prot, &mut out);
-        let again = read(&mut Reader::new(Bytes::from(out)));
-        assert_eq!(again, Ok((prot, header)), "a header changes when it is encoded");
+        let redecoded = read(&mut Reader::new(Bytes::from(out)));
+        assert_eq!(redecoded, Ok((prot, header)), "header does not round-trip");
     }
 }
 
-/// The payloads of protocols, each tried on the same bytes.
+/// Runs every protocol payload decoder on the same bytes.
 pub fn payload(data: &[u8]) {
     let data = Bytes::copy_from_slice(data);
-    stable::<JoinRsp>(&data);
-    stable::<ViewDigest>(&data);
-    stable::<View>(&data);
-    stable::<Exception>(&data);
-    stable::<Message>(&data);
-    stable::<StablePayload>(&data);
-    stable::<MethodCall>(&data);
-    stable::<CounterPayload>(&data);
+    check_round_trip::<JoinRsp>(&data);
+    check_round_trip::<ViewDigest>(&data);
+    check_round_trip::<View>(&data);
+    check_round_trip::<Exception>(&data);
+    check_round_trip::<Message>(&data);
+    check_round_trip::<StablePayload>(&data);
+    check_round_trip::<MethodCall>(&data);
+    check_round_trip::<CounterPayload>(&data);
     let _ = crate::throwable::read(&data);
     if let Ok(entries) = crate::java_map::read(&data) {
-        // A text in another form may be longer than what is written has room for.
+        // The reader accepts some long strings that the writer rejects, so writing may fail.
         if let Ok(written) = crate::java_map::write(entries.iter().map(|(k, v)| (k, v))) {
-            assert_eq!(crate::java_map::read(&written), Ok(entries), "a map changes");
+            assert_eq!(crate::java_map::read(&written), Ok(entries), "map does not round-trip");
         }
     }
     if let Ok(value) = Value::decode_buffer(data.clone()) {
         let mut out = Vec::new();
         value.encode_buffer(&mut out);
-        assert_eq!(Value::decode_buffer(Bytes::from(out)), Ok(value), "an object buffer changes");
+        assert_eq!(Value::decode_buffer(Bytes::from(out)), Ok(value), "buffer does not round-trip");
     }
     if let Ok(value) = Value::decode_stream(&mut Reader::new(data.clone())) {
         let mut out = Vec::new();
         value.encode_stream(&mut out);
-        let again = Value::decode_stream(&mut Reader::new(Bytes::from(out)));
-        assert_eq!(again, Ok(value), "an object stream changes");
+        let redecoded = Value::decode_stream(&mut Reader::new(Bytes::from(out)));
+        assert_eq!(redecoded, Ok(value), "object stream does not round-trip");
     }
     if let Ok(list) = PingData::decode_list(&mut Reader::new(data)) {
         let mut out = Vec::new();
         PingData::encode_list(&list, &mut out);
-        let again = PingData::decode_list(&mut Reader::new(Bytes::from(out)));
-        assert_eq!(again, Ok(list), "ping data changes");
+        let redecoded = PingData::decode_list(&mut Reader::new(Bytes::from(out)));
+        assert_eq!(redecoded, Ok(list), "ping data does not round-trip");
     }
 }
 
-fn stable<T: Decode + Encode + PartialEq + Debug>(data: &Bytes) {
+fn check_round_trip<T: Decode + Encode + PartialEq + Debug>(data: &Bytes) {
     if let Ok(value) = T::from_bytes(data.clone()) {
-        assert_eq!(T::from_bytes(value.to_bytes()), Ok(value), "a value changes when encoded");
+        assert_eq!(T::from_bytes(value.to_bytes()), Ok(value), "value does not round-trip");
     }
 }
 
-/// A stream as an acceptor sees it. The first byte says how the rest is cut into chunks; whichever
-/// way it is cut, the same parts must come out.
+/// Decodes a TCP stream on the accepting side. The first byte selects the chunk size, and the
+/// decoded items must not depend on it.
 pub fn tcp_stream(data: &[u8]) {
-    let Some((&cut, stream)) = data.split_first() else { return };
-    let whole = parts(stream, stream.len().max(1));
-    let pieces = parts(stream, usize::from(cut).max(1));
-    assert_eq!(whole, pieces, "the parts of a stream depend on how it was cut");
+    let Some((&chunk_size, stream)) = data.split_first() else { return };
+    let whole = items(stream, stream.len().max(1));
+    let pieces = items(stream, usize::from(chunk_size).max(1));
+    assert_eq!(whole, pieces, "stream items depend on the chunk size");
 }
 
-fn parts(stream: &[u8], chunk: usize) -> Vec<Decoded<StreamItem>> {
+fn items(stream: &[u8], chunk: usize) -> Vec<Decoded<StreamItem>> {
     let mut decoder = StreamDecoder::acceptor(MAX_FRAME);
-    let mut parts = Vec::new();
+    let mut items = Vec::new();
     for chunk in stream.chunks(chunk) {
         decoder.push(Bytes::copy_from_slice(chunk));
         loop {
@@ -145,14 +132,14 @@ fn parts(stream: &[u8], chunk: usize) -> Vec<Decoded<StreamItem>> {
                     if let StreamItem::Frame(bytes) = &item {
                         let _ = Frame::decode(bytes.clone());
                     }
-                    parts.push(Ok(item));
+                    items.push(Ok(item));
                 }
                 Err(e) => {
-                    parts.push(Err(e));
-                    return parts;
+                    items.push(Err(e));
+                    return items;
                 }
             }
         }
     }
-    parts
+    items
 }

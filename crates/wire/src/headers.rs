@@ -1,36 +1,37 @@
-//! The headers of one message: a short list in insertion order, as Java keeps them.
+//! The headers of one message, kept in insertion order as in JGroups.
 
-use crate::Header;
-use crate::ProtId;
+use crate::{Header, ProtId};
 use smallvec::SmallVec;
 
-/// At most one header per protocol. Two fit without an allocation: those of a reliable
-/// protocol and of the transport, which is what nearly all messages carry.
+/// The headers of a message, at most one per protocol.
+///
+/// Two headers are stored inline, because nearly all messages carry only those of a reliability
+/// protocol and the transport.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Headers {
     list: SmallVec<[(ProtId, Header); 2]>,
 }
 
 impl Headers {
-    /// With room for so many.
+    /// Creates an empty list with capacity for `n` headers.
     pub(crate) fn with_capacity(n: usize) -> Self {
         Self { list: SmallVec::with_capacity(n) }
     }
 
-    /// The header of protocol `id`.
+    /// Returns the header of protocol `id`.
     #[must_use]
     #[inline]
     pub fn get(&self, id: ProtId) -> Option<&Header> {
         self.list.iter().find(|(i, _)| *i == id).map(|(_, h)| h)
     }
 
-    /// The header of protocol `id`, to be changed.
+    /// Returns a mutable reference to the header of protocol `id`.
     #[inline]
     pub fn get_mut(&mut self, id: ProtId) -> Option<&mut Header> {
         self.list.iter_mut().find(|(i, _)| *i == id).map(|(_, h)| h)
     }
 
-    /// Adds a header, replacing one of the same protocol in its place.
+    /// Adds a header. An existing header of the same protocol is replaced in place.
     #[inline]
     pub fn put(&mut self, id: ProtId, header: Header) {
         match self.get_mut(id) {
@@ -46,27 +47,27 @@ impl Headers {
         Some(self.list.remove(at).1)
     }
 
-    /// All headers in order.
+    /// Returns the headers in insertion order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (ProtId, &Header)> {
         self.list.iter().map(|(i, h)| (*i, h))
     }
 
-    /// How many there are.
+    /// Returns the number of headers.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no headers.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Removes all.
+    /// Removes all headers.
     pub fn clear(&mut self) {
         self.list.clear();
     }

@@ -1,28 +1,28 @@
-//! Protocol ids: the number in front of every header, saying whose it is (WIRE §7.1).
+//! Protocol ids, which precede each header and identify the protocol that owns it.
 
-/// The id of the protocol that owns a header. At most one header per id is in a message.
+/// The id of the protocol that owns a header. A message has at most one header per id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtId(pub i16);
 
 macro_rules! prot_ids {
     ($($name:ident = $id:literal),* $(,)?) => {
         impl ProtId {
-            /// Every known id.
+            /// All known protocol ids.
             pub const ALL: &'static [ProtId] = &[$(ProtId($id)),*];
 
             $(#[doc = concat!("`", stringify!($name), "`")] pub const $name: ProtId = ProtId($id);)*
 
-            /// The protocol's name as JGroups writes it, if the id is a known one.
+            /// Returns the JGroups name of the protocol, or `None` if the id is unknown.
             #[must_use]
             pub fn name(self) -> Option<&'static str> {
                 match self.0 { $($id => Some(stringify!($name)),)* _ => None }
             }
 
-            /// The id of the protocol of this name; case does not matter.
+            /// Looks up a protocol id by name, ignoring ASCII case.
             #[must_use]
             pub fn named(name: &str) -> Option<ProtId> {
-                let is_it = |id: &&ProtId| id.name().is_some_and(|n| n.eq_ignore_ascii_case(name));
-                Self::ALL.iter().find(is_it).copied()
+                let matches_name = |id: &&ProtId| id.name().is_some_and(|n| n.eq_ignore_ascii_case(name));
+                Self::ALL.iter().find(matches_name).copied()
             }
         }
     };

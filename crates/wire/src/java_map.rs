@@ -1,42 +1,34 @@
-//! A `java.util.HashMap` of values in Java's own serialisation, which is what a JGroups
-//! `ReplicatedHashMap` gives as its state and takes in `putAll`. Only maps whose keys and values are
-//! those of [`Value`] that Java has a class for: null, the boxed numbers, boolean, character, strings
-//! and byte arrays. Anything else is an error; nothing is ever instantiated from what is read.
+//! Java serialisation of a `java.util.HashMap`, which JGroups' `ReplicatedHashMap` uses for its
+//! state and for the argument of `putAll`.
+//!
+//! Keys and values are limited to the [`Value`] variants that have a standard Java class: null,
+//! boxed numbers, booleans, characters, strings and byte arrays. Anything else is an error. Nothing
+//! is instantiated from the input.
 
-use crate::Decoded;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::java_stream::ARRAY;
-use crate::java_stream::CLASS_DESCRIPTION;
-use crate::java_stream::END;
-use crate::java_stream::FIRST_HANDLE;
-use crate::java_stream::NULL;
-use crate::java_stream::OBJECT;
-use crate::java_stream::REFERENCE;
-use crate::java_stream::SERIALIZABLE;
-use crate::java_stream::STREAM;
-use crate::java_stream::STRING;
-use crate::java_stream::WRITES_ITSELF;
+use crate::java_stream::{
+    ARRAY, CLASS_DESCRIPTION, END, FIRST_HANDLE, HAS_WRITE_METHOD, NULL, OBJECT, REFERENCE,
+    SERIALIZABLE, STREAM, STRING,
+};
 use crate::object::Value;
-use crate::primitive::WriteExt;
-use crate::primitive::decode_utf;
+use crate::primitive::{WriteExt, decode_utf};
+use crate::{Decoded, Reader, Writer};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A value that has no place in such a map: an object of JGroups or of another class of Java, or a
-/// text that is too long and not ASCII.
+/// The error for a value that cannot be stored in a serialised map: a JGroups object, an object of
+/// another Java class, or a long non-ASCII string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unwritable;
 
 const BLOCK: u8 = 0x77;
 const LONG_STRING: u8 = 0x7c;
-/// The longest text of an ordinary string.
-const SHORT: usize = u16::MAX as usize;
+/// Maximum encoded length of an ordinary (not long) string, in bytes.
+const MAX_SHORT_STRING: usize = u16::MAX as usize;
 
-/// Classes that have a place here.
+/// The Java classes supported in a serialised map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
     Map,
@@ -45,7 +37,8 @@ enum Class {
     Bytes,
 }
 
-/// The boxed types: the code of what is in them, class, serial version, whether it is a `Number`.
+/// The boxed types: type code, class name, serial version UID, and whether the class extends
+/// `Number`.
 const BOXED: [(u8, &str, u64, bool); 8] = [
     (b'Z', "java.lang.Boolean", 0xcd20_7280_d59c_faee, false),
     (b'B', "java.lang.Byte", 0x9c4e_6084_ee50_f51c, true),
@@ -61,12 +54,12 @@ const MAP_FIELDS: [(u8, &str); 2] = [(b'F', "loadFactor"), (b'I', "threshold")];
 const NUMBER: &str = "java.lang.Number";
 const BYTES: &str = "[B";
 
-/// Whether [`write()`] can write the value.
+/// Returns whether [`write()`] can encode the value.
 #[must_use]
 pub fn is_writable(value: &Value) -> bool {
     match value {
-        // Twice the bytes of UTF-8 is the most that modified UTF-8 takes.
-        Value::Str(s) => s.is_ascii() || 2 * s.len() <= SHORT,
+        // Modified UTF-8 is at most twice as long as UTF-8.
+        Value::Str(s) => s.is_ascii() || 2 * s.len() <= MAX_SHORT_STRING,
         Value::Class(_) | Value::Streamable(_) | Value::Java(_) => false,
         Value::Null
         | Value::Bool(_)
@@ -81,15 +74,15 @@ pub fn is_writable(value: &Value) -> bool {
     }
 }
 
-/// The entries as a Java serialisation stream of one `java.util.HashMap`.
+/// Encodes the entries as a Java serialisation stream that contains one `java.util.HashMap`.
 ///
 /// # Errors
-/// If a key or a value has no place in it ([`is_writable`]).
+/// Fails if a key or value is not supported; see [`is_writable`].
 pub fn write<'a>(
     entries: impl ExactSizeIterator<Item = (&'a Value, &'a Value)>,
 ) -> Result<Bytes, Unwritable> {
     let n = entries.len();
-    let mut out = Stream { out: STREAM.to_vec(), handles: 0, classes: BTreeMap::new() };
+    let mut out = StreamWriter { out: STREAM.to_vec(), handles: 0, classes: BTreeMap::new() };
     out.out.push(OBJECT);
     out.class(Class::Map);
     out.handles += 1;
@@ -107,14 +100,14 @@ pub fn write<'a>(
     Ok(out.out.into())
 }
 
-struct Stream {
+struct StreamWriter {
     out: Vec<u8>,
     handles: u32,
     classes: BTreeMap<Class, u32>,
 }
 
-impl Stream {
-    /// A class, the first time with its description.
+impl StreamWriter {
+    /// Writes a class descriptor on first use and a back reference afterwards.
     fn class(&mut self, class: Class) {
         if let Some(handle) = self.classes.get(&class) {
             self.out.push(REFERENCE);
@@ -124,14 +117,14 @@ impl Stream {
         let value: &[(u8, &str)];
         let boxed;
         let (name, version, flags, fields, is_number) = match class {
-            Class::Map => (MAP, 0x0507_dac1_c316_60d1, WRITES_ITSELF, &MAP_FIELDS[..], false),
+            Class::Map => (MAP, 0x0507_dac1_c316_60d1, HAS_WRITE_METHOD, &MAP_FIELDS[..], false),
             Class::Number => (NUMBER, 0x86ac_951d_0b94_e08b, SERIALIZABLE, &[][..], false),
             Class::Bytes => (BYTES, 0xacf3_17f8_0608_54e0, SERIALIZABLE, &[][..], false),
             Class::Boxed(code) => {
                 boxed = [(code, "value")];
                 value = &boxed;
-                let known = BOXED.iter().find(|b| b.0 == code);
-                let (_, name, version, number) = *known.unwrap_or(&BOXED[0]);
+                let entry = BOXED.iter().find(|b| b.0 == code);
+                let (_, name, version, number) = *entry.unwrap_or(&BOXED[0]);
                 (name, version, SERIALIZABLE, value, number)
             }
         };
@@ -188,10 +181,10 @@ impl Stream {
         Ok(())
     }
 
-    /// Long texts are ASCII, of which NUL alone takes two bytes.
+    /// Writes a string. Long strings are always ASCII here, so only NUL needs two bytes.
     fn text(&mut self, s: &str) {
         self.handles += 1;
-        if 2 * s.len() <= SHORT {
+        if 2 * s.len() <= MAX_SHORT_STRING {
             self.out.push(STRING);
             return self.out.utf(s);
         }
@@ -207,25 +200,25 @@ impl Stream {
     }
 }
 
-const WHAT: &str = "serialised map";
+const FIELD: &str = "serialised map";
 
-/// The entries of a `java.util.HashMap` in a Java serialisation stream.
+/// Decodes the entries of a `java.util.HashMap` from a Java serialisation stream.
 ///
 /// # Errors
-/// If it is no such stream, or holds anything but values.
+/// Fails if the stream is malformed, is not a `HashMap`, or contains an unsupported class.
 pub fn read(stream: &Bytes) -> Decoded<Vec<(Value, Value)>> {
-    let mut r = Objects { r: Reader::new(stream.clone()), known: Vec::new() };
-    if r.r.take(STREAM.len(), WHAT)? != STREAM || r.r.u8(WHAT)? != OBJECT {
-        return Err(r.bad());
+    let mut r = StreamReader { r: Reader::new(stream.clone()), referents: Vec::new() };
+    if r.r.take(STREAM.len(), FIELD)? != STREAM || r.r.u8(FIELD)? != OBJECT {
+        return Err(r.invalid());
     }
     if r.class()? != Class::Map {
-        return Err(r.bad());
+        return Err(r.invalid());
     }
-    r.known.push(Known::Other);
+    r.referents.push(Referent::Other);
     r.r.u32("load factor")?;
     r.r.u32("threshold")?;
-    if r.r.u8(WHAT)? != BLOCK || r.r.u8(WHAT)? != 8 {
-        return Err(r.bad());
+    if r.r.u8(FIELD)? != BLOCK || r.r.u8(FIELD)? != 8 {
+        return Err(r.invalid());
     }
     r.r.u32("capacity")?;
     let n = r.r.i32("entries")?;
@@ -235,43 +228,49 @@ pub fn read(stream: &Bytes) -> Decoded<Vec<(Value, Value)>> {
         let key = r.value()?;
         entries.push((key, r.value()?));
     }
-    if r.r.u8(WHAT)? != END {
-        return Err(r.bad());
+    if r.r.u8(FIELD)? != END {
+        return Err(r.invalid());
     }
-    r.r.finish(WHAT)?;
+    r.r.finish(FIELD)?;
     Ok(entries)
 }
 
-/// What can be referred to.
-enum Known {
+/// The target of a back reference.
+enum Referent {
     Class(Class),
     Value(Value),
     Other,
 }
 
-struct Objects {
+struct StreamReader {
     r: Reader,
-    known: Vec<Known>,
+    referents: Vec<Referent>,
 }
 
-impl Objects {
-    fn bad(&self) -> crate::DecodeError {
-        self.r.error(WHAT, DecodeErrorKind::BadValue)
+impl StreamReader {
+    fn invalid(&self) -> crate::DecodeError {
+        self.r.error(FIELD, DecodeErrorKind::BadValue)
     }
 
-    fn referred(&mut self) -> Decoded<&Known> {
+    fn read_reference(&mut self) -> Decoded<&Referent> {
         let handle = self.r.u32("reference")?;
         let index = handle.checked_sub(FIRST_HANDLE).map(|i| i as usize);
-        let error = self.bad();
-        index.and_then(|i| self.known.get(i)).ok_or(error)
+        let error = self.invalid();
+        index.and_then(|i| self.referents.get(i)).ok_or(error)
     }
 
-    /// A class, which is one of those that have a place here, with the fields that it has in Java.
+    /// Reads a class descriptor or a reference to one. The class must be supported and must have
+    /// its standard Java fields.
     fn class(&mut self) -> Decoded<Class> {
+        self.descriptor(false)
+    }
+
+    /// A superclass must be `Number`, which has none itself. This bounds the recursion.
+    fn descriptor(&mut self, is_superclass: bool) -> Decoded<Class> {
         match self.r.u8("class")? {
-            REFERENCE => match self.referred()? {
-                Known::Class(class) => Ok(*class),
-                Known::Value(_) | Known::Other => Err(self.bad()),
+            REFERENCE => match self.read_reference()? {
+                Referent::Class(class) => Ok(*class),
+                Referent::Value(_) | Referent::Other => Err(self.invalid()),
             },
             CLASS_DESCRIPTION => {
                 let name = self.r.utf("class")?;
@@ -282,21 +281,24 @@ impl Objects {
                     (NUMBER, _) => (Class::Number, false),
                     (BYTES, _) => (Class::Bytes, false),
                     (_, Some((code, _, _, number))) => (Class::Boxed(*code), *number),
-                    (_, None) => return Err(self.bad()),
+                    (_, None) => return Err(self.invalid()),
                 };
-                self.known.push(Known::Class(class));
+                if is_superclass && class != Class::Number {
+                    return Err(self.invalid());
+                }
+                self.referents.push(Referent::Class(class));
                 self.r.u8("class flags")?;
                 self.fields(class)?;
                 if self.r.u8("annotations")? != END {
-                    return Err(self.bad());
+                    return Err(self.invalid());
                 }
-                let right = match is_number {
-                    true => self.class()? == Class::Number,
+                let valid = match is_number {
+                    true => self.descriptor(true)? == Class::Number,
                     false => self.r.u8("super class")? == NULL,
                 };
-                if right { Ok(class) } else { Err(self.bad()) }
+                if valid { Ok(class) } else { Err(self.invalid()) }
             }
-            _ => Err(self.bad()),
+            _ => Err(self.invalid()),
         }
     }
 
@@ -311,11 +313,11 @@ impl Objects {
             }
         };
         if usize::from(self.r.u16("fields")?) != fields.len() {
-            return Err(self.bad());
+            return Err(self.invalid());
         }
         for (code, name) in fields {
             if self.r.u8("field type")? != *code || self.r.utf("field name")? != *name {
-                return Err(self.bad());
+                return Err(self.invalid());
             }
         }
         Ok(())
@@ -325,9 +327,9 @@ impl Objects {
         let value = match self.r.u8("object")? {
             NULL => return Ok(Value::Null),
             REFERENCE => {
-                let value = match self.referred()? {
-                    Known::Value(value) => value.clone(),
-                    Known::Class(_) | Known::Other => return Err(self.bad()),
+                let value = match self.read_reference()? {
+                    Referent::Value(value) => value.clone(),
+                    Referent::Class(_) | Referent::Other => return Err(self.invalid()),
                 };
                 if let Value::Str(s) = &value {
                     self.r.charge(s.len(), "text")?;
@@ -343,7 +345,7 @@ impl Objects {
             }
             ARRAY => {
                 if self.class()? != Class::Bytes {
-                    return Err(self.bad());
+                    return Err(self.invalid());
                 }
                 let n = self.r.i32("bytes")?;
                 let n = self.r.count(i64::from(n), 1, "bytes")?;
@@ -351,29 +353,29 @@ impl Objects {
             }
             OBJECT => match self.class()? {
                 Class::Boxed(code) => self.boxed(code)?,
-                Class::Map | Class::Number | Class::Bytes => return Err(self.bad()),
+                Class::Map | Class::Number | Class::Bytes => return Err(self.invalid()),
             },
-            _ => return Err(self.bad()),
+            _ => return Err(self.invalid()),
         };
-        // Kept for those who refer to it: another copy of what the input holds once.
+        // The value is cloned for later back references, so charge the copy to the reader's budget.
         if let Value::Str(s) = &value {
             self.r.charge(s.len(), "text")?;
         }
-        self.known.push(Known::Value(value.clone()));
+        self.referents.push(Referent::Value(value.clone()));
         Ok(value)
     }
 
     fn boxed(&mut self, code: u8) -> Decoded<Value> {
         let r = &mut self.r;
         Ok(match code {
-            b'Z' => Value::Bool(r.bool(WHAT)?),
-            b'B' => Value::Byte(r.u8(WHAT)? as i8),
-            b'C' => Value::Char(r.u16(WHAT)?),
-            b'D' => Value::Double(r.u64(WHAT)?),
-            b'F' => Value::Float(r.u32(WHAT)?),
-            b'I' => Value::Int(r.i32(WHAT)?),
-            b'J' => Value::Long(r.i64(WHAT)?),
-            _ => Value::Short(r.i16(WHAT)?),
+            b'Z' => Value::Bool(r.bool(FIELD)?),
+            b'B' => Value::Byte(r.u8(FIELD)? as i8),
+            b'C' => Value::Char(r.u16(FIELD)?),
+            b'D' => Value::Double(r.u64(FIELD)?),
+            b'F' => Value::Float(r.u32(FIELD)?),
+            b'I' => Value::Int(r.i32(FIELD)?),
+            b'J' => Value::Long(r.i64(FIELD)?),
+            _ => Value::Short(r.i16(FIELD)?),
         })
     }
 }
@@ -381,11 +383,10 @@ impl Objects {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::format;
     use alloc::string::ToString;
-    use alloc::vec;
+    use alloc::{format, vec};
 
-    /// What every map of Java 17 begins with, up to its threshold.
+    /// The prefix of every map serialised by Java 17, up to the threshold field.
     const HEAD: &str = "aced0005737200116a6176612e7574696c2e486173684d61700507dac1c31660d1030002460\
         00a6c6f6164466163746f724900097468726573686f6c6478703f400000";
     const ONE: &str = "0000000c77080000001000000001";
@@ -401,7 +402,7 @@ mod tests {
         Value::Str(s.to_string())
     }
 
-    /// What Java writes for a map with one entry, or none.
+    /// Returns Java's encoding of the empty map and of single-entry maps, with their entries.
     fn golden() -> Vec<(String, Vec<(Value, Value)>)> {
         let number = |class: &str, code: &str, first: &str, second: &str| {
             let class = format!("7372{class}020001{code}{VALUE}{NUMBER}");
@@ -483,27 +484,35 @@ mod tests {
         ]
     }
 
-    /// `{1=s, 2=s, 3=4L}` with one `s`, and 13 integers as their own values.
+    /// The map `{1=s, 2=s, 3=4L}`, in which both `s` are the same string object.
     const SHARED: &str = "0000000c770800000010000000037372001\
         16a6176612e6c616e672e496e746567657212e2a0a4f781873802000149000576616c7565787200106a617661\
         2e6c616e672e4e756d62657286ac951d0b94e08b02000078700000000174000473616d657371007e000200000\
         00271007e00057371007e0002000000037372000e6a6176612e6c616e672e4c6f6e673b8be490cc8f23df0200\
         014a000576616c75657871007e0003000000000000000478";
 
-    fn of(entries: &[(Value, Value)]) -> Result<Bytes, Unwritable> {
+    fn encode_map(entries: &[(Value, Value)]) -> Result<Bytes, Unwritable> {
         write(entries.iter().map(|(k, v)| (k, v)))
     }
 
     #[test]
-    fn what_is_written_and_read_is_what_java_writes() {
+    fn map_encoding_matches_java() {
         for (hex, entries) in golden() {
-            assert_eq!(of(&entries), Ok(bytes(&hex)), "{entries:?}");
+            assert_eq!(encode_map(&entries), Ok(bytes(&hex)), "{entries:?}");
             assert_eq!(read(&bytes(&hex)), Ok(entries));
         }
     }
 
     #[test]
-    fn references_of_java_are_followed() {
+    fn long_superclass_chain_is_rejected_without_recursion() {
+        let name = "6a6176612e6c616e672e496e7465676572";
+        let integer = format!("720011{name}12e2a0a4f781873802000149000576616c756578");
+        let stream = format!("{HEAD}{ONE}73{}", integer.repeat(100_000));
+        assert!(read(&bytes(&stream)).is_err());
+    }
+
+    #[test]
+    fn back_references_are_resolved() {
         let same = text("same");
         let entries = vec![
             (Value::Int(1), same.clone()),
@@ -514,8 +523,8 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_all_kinds_survive() {
-        let long = "x\0".repeat(SHORT);
+    fn all_value_types_round_trip() {
+        let long = "x\0".repeat(MAX_SHORT_STRING);
         let values = vec![
             Value::Null,
             Value::Bool(true),
@@ -532,21 +541,21 @@ mod tests {
         ];
         let entries: Vec<(Value, Value)> =
             values.iter().flat_map(|k| values.iter().map(|v| (k.clone(), v.clone()))).collect();
-        assert_eq!(read(&of(&entries).expect("written")), Ok(entries));
+        assert_eq!(read(&encode_map(&entries).expect("written")), Ok(entries));
     }
 
     #[test]
-    fn what_has_no_place_is_refused() {
+    fn unsupported_values_are_rejected() {
         let at = |n: usize| Value::Str("ü".repeat(n / 4));
         for (value, fits) in [
             (Value::Java(Bytes::from_static(&STREAM)), false),
             (Value::Class(1), false),
             (Value::Streamable(Bytes::new()), false),
-            (at(SHORT - 3), true),
-            (at(SHORT + 1), false),
+            (at(MAX_SHORT_STRING - 3), true),
+            (at(MAX_SHORT_STRING + 1), false),
         ] {
             assert_eq!(is_writable(&value), fits);
-            assert_eq!(of(&[(Value::Int(1), value)]).is_ok(), fits);
+            assert_eq!(encode_map(&[(Value::Int(1), value)]).is_ok(), fits);
         }
         let list = "7400016b737200136a6176612e7574696c2e41727261794c6973747881d21d99c7619d0300014900\
             0473697a65787000000000770400000000 7878";
@@ -554,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_and_every_changed_byte_are_read_without_harm() {
+    fn truncated_or_corrupt_map_does_not_panic() {
         let whole = bytes(&format!("{HEAD}{SHARED}"));
         for n in 0..whole.len() {
             assert!(read(&whole.slice(..n)).is_err(), "{n}");
@@ -569,10 +578,10 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_costs_what_it_stands_for() {
+    fn back_references_are_charged_to_copy_budget() {
         let (long, many) = (30_000, 4_000);
         let key = Value::Str("x".repeat(long));
-        let mut out = of(&[(key, Value::Null)]).expect("written").to_vec();
+        let mut out = encode_map(&[(key, Value::Null)]).expect("written").to_vec();
         out.truncate(out.len() - 2);
         let head = bytes(HEAD).len() + 4 + 6;
         out[head..head + 4].copy_from_slice(&(many as u32 + 1).to_be_bytes());

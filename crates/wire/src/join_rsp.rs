@@ -1,25 +1,21 @@
-//! The answer to a request to join (WIRE §17.2): the payload of GMS JOIN_RSP.
+//! The payload of a GMS JOIN_RSP message.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::digest::RefDigest;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
 use crate::view::View;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 
-/// What the coordinator answers a joiner: a view and the digest that belongs to it, or the reason
-/// why not (`org.jgroups.protocols.pbcast.JoinRsp`).
+/// The coordinator's response to a join request: a view with its digest, or the reason for the
+/// rejection (`org.jgroups.protocols.pbcast.JoinRsp`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinRsp {
-    /// The view that contains the joiner.
+    /// The view that contains the joining member.
     pub view: Option<View>,
     /// The seqnos of the view's members, in the view's order.
     pub digest: Option<RefDigest>,
-    /// Why the joiner is refused.
+    /// The reason why the join was rejected.
     pub failure: Option<String>,
 }
 
@@ -28,22 +24,24 @@ const DIGEST: u8 = 2;
 const FAILURE: u8 = 4;
 
 impl JoinRsp {
-    /// The answer that lets the joiner in. The subgroups of a MergeView are left out: this payload
-    /// cannot say that they are there, and a Java joiner would read them as the digest.
+    /// Creates a response that accepts the join.
+    ///
+    /// The subgroups of a MergeView are omitted: the payload has no flag for them, and a joining
+    /// JGroups member would parse them as the digest.
     #[must_use]
-    pub fn welcome(view: &View, digest: RefDigest) -> Self {
+    pub fn accept(view: &View, digest: RefDigest) -> Self {
         let view = View { subgroups: None, ..view.clone() };
         Self { view: Some(view), digest: Some(digest), failure: None }
     }
 
-    /// The answer that refuses the joiner.
+    /// Creates a response that rejects the join.
     #[must_use]
-    pub fn refusal(reason: &str) -> Self {
+    pub fn reject(reason: &str) -> Self {
         Self { failure: Some(reason.into()), ..Self::default() }
     }
 
-    /// Reads what follows the view.
-    fn decode_tail(mut self, flags: u8, r: &mut Reader) -> Decoded<Self> {
+    /// Reads the fields that follow the view.
+    fn decode_after_view(mut self, flags: u8, r: &mut Reader) -> Decoded<Self> {
         if flags & DIGEST != 0 {
             let digest = RefDigest::decode(r)?;
             let members = self.view.as_ref().map_or(0, |v| v.members().len());
@@ -65,7 +63,7 @@ impl JoinRsp {
 /// |-------|-------|
 /// | 1 | 01 |
 /// | 1 | flags: 1 view, 2 digest, 4 failure |
-/// | view | plain; a MergeView with its subgroups, which nothing announces |
+/// | view | a plain view, or a MergeView whose subgroups no flag announces |
 /// | digest | seqnos in the view's order |
 /// | utf | failure |
 impl Encode for JoinRsp {
@@ -87,8 +85,11 @@ impl Encode for JoinRsp {
     }
 }
 
-/// Reads a JoinRsp that fills `r`. A coordinator in a MergeView writes its subgroups between view
-/// and digest without saying so; they are there if the rest does not fit without them.
+/// Reads a `JoinRsp` that extends to the end of `r`.
+///
+/// A JGroups coordinator whose view is a MergeView writes the subgroups between the view and the
+/// digest without setting a flag. The decoder assumes subgroups if the remaining bytes do not parse
+/// exactly without them.
 impl Decode for JoinRsp {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         if !r.bool("join response")? {
@@ -96,22 +97,22 @@ impl Decode for JoinRsp {
         }
         let flags = r.u8("join response flags")?;
         if flags & VIEW == 0 {
-            return JoinRsp::default().decode_tail(flags, r);
+            return JoinRsp::default().decode_after_view(flags, r);
         }
         let mut view = View::decode(r)?;
-        let mut merge_tail = r.clone();
+        let mut merge_reader = r.clone();
         let plain = JoinRsp { view: Some(view.clone()), ..JoinRsp::default() };
-        let plain = plain.decode_tail(flags, r);
+        let plain = plain.decode_after_view(flags, r);
         if plain.is_ok() && r.remaining() == 0 {
             return plain;
         }
-        let as_merge = view.decode_subgroups(&mut merge_tail).and_then(|()| {
+        let as_merge = view.decode_subgroups(&mut merge_reader).and_then(|()| {
             let rsp = JoinRsp { view: Some(view), ..JoinRsp::default() };
-            rsp.decode_tail(flags, &mut merge_tail)
+            rsp.decode_after_view(flags, &mut merge_reader)
         });
         match as_merge {
-            Ok(rsp) if merge_tail.remaining() == 0 => {
-                *r = merge_tail;
+            Ok(rsp) if merge_reader.remaining() == 0 => {
+                *r = merge_reader;
                 Ok(rsp)
             }
             _ => plain,

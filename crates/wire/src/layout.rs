@@ -1,55 +1,45 @@
-//! The layouts of header bodies as data: what a reader in another language needs. The dissector for
-//! Wireshark is written from this table; that it agrees with the codecs is tested with every header
-//! of the vectors and captures.
+//! Machine-readable layouts of the header bodies, for decoders written in other languages.
+//!
+//! The Wireshark dissector is generated from this table. Tests check the table against the codecs
+//! with every header in the test vectors and captures.
 
-use crate::Body;
-use crate::Decoded;
-use crate::ProtId;
-use crate::Reader;
 use crate::error::DecodeErrorKind;
-use crate::header::CorrelatorKind;
-use crate::header::EncryptKind;
-use crate::header::FcHeader;
-use crate::header::FdSock2Kind;
-use crate::header::GmsKind;
-use crate::header::PingKind;
-use crate::header::RsvpKind;
-use crate::header::SequencerKind;
-use crate::header::StableKind;
-use crate::header::StateTransferKind;
-use crate::header::StreamingKind;
-use crate::header::VerifyKind;
-use crate::header::class;
+use crate::header::{
+    CorrelatorKind, EncryptKind, FcHeader, FdSock2Kind, GmsKind, PingKind, RsvpKind, SequencerKind,
+    StableKind, StateTransferKind, StreamingKind, VerifyKind, class,
+};
+use crate::{Body, Decoded, ProtId, Reader};
 
-/// The body of one class of headers.
+/// The body layout of one header class.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
     /// The magic id of the class.
     pub magic: i16,
-    /// Its fields in order.
+    /// The fields in wire order.
     pub fields: &'static [Field],
 }
 
-/// A field.
+/// One field of a header body.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    /// What it is called.
+    /// The display name.
     pub name: &'static str,
-    /// How it is written.
+    /// The encoding.
     pub form: Form,
-    /// Whether it is there.
+    /// The condition under which the field is present.
     pub when: When,
 }
 
-/// Numbers that have names.
+/// A table of numeric values and their names.
 pub type Names = &'static [(i64, &'static str)];
 
-/// How a field is written; see the methods of [`Reader`] of the same names.
+/// The encoding of a field. Primitive encodings correspond to the [`Reader`] methods of the same
+/// names.
 #[derive(Clone, Copy, Debug)]
 pub enum Form {
-    /// One byte; a kind has names for its values.
+    /// One byte, with value names if the field is a kind.
     U8(Names),
-    /// Two bytes.
+    /// Two bytes, with value names if the field is a kind.
     U16(Names),
     /// Four bytes.
     I32,
@@ -57,13 +47,13 @@ pub enum Form {
     I64,
     /// One byte, 0 or 1.
     Bool,
-    /// Compressed, at most four bytes.
+    /// A compressed integer of at most four bytes.
     Cint,
-    /// Compressed, at most eight bytes.
+    /// A compressed integer of at most eight bytes.
     Clong,
-    /// Optional text.
+    /// An optional string.
     Str,
-    /// A name of bytes with an i16 length.
+    /// A byte string with an i16 length.
     Astr,
     /// Optional bytes.
     Buf,
@@ -75,30 +65,30 @@ pub enum Form {
     Addrs,
     /// An IpAddress without the flags byte.
     IpBody,
-    /// Creator and number of a view.
+    /// A view id: creator and counter.
     ViewId,
-    /// Initiator and number of a merge.
+    /// A merge id: initiator and counter.
     MergeId,
-    /// Members, then a pair of numbers each.
+    /// A digest: the members, then one seqno pair per member.
     Digest,
-    /// The token of AUTH.
+    /// An AUTH token.
     Token,
-    /// Headers as those of a message.
+    /// A header list, encoded as in a message.
     Headers,
-    /// A presence byte, then the other.
+    /// A presence byte, followed by the inner form if present.
     Opt(&'static Form),
-    /// An i32 count, then so many of the others.
+    /// An i32 count, followed by that many repetitions of the inner forms.
     List(&'static [Form]),
 }
 
-/// When a field is there.
+/// The condition under which a field is present.
 #[derive(Clone, Copy, Debug)]
 pub enum When {
-    /// Always.
+    /// Always present.
     Always,
-    /// When the kind, which is the first field of one byte, is one of these.
+    /// Present if the header's one-byte kind field has one of these values.
     Kind(&'static [i64]),
-    /// When the last number read has this bit.
+    /// Present if the most recently read numeric field has this bit set.
     Bit(i64),
 }
 
@@ -112,33 +102,16 @@ const fn if_kind(kinds: &'static [i64], name: &'static str, form: Form) -> Field
 
 macro_rules! layouts {
     ($($magic:ident: [$($field:expr),* $(,)?]),* $(,)?) => {
-        /// The layout of every class in [`class::ALL`], in the same order.
+        /// The layouts of all classes in [`class::ALL`], in the same order.
         pub const LAYOUTS: &[Layout] =
             &[$(Layout { magic: class::$magic, fields: &[$($field),*] }),*];
     };
 }
 
-use Form::Addr;
-use Form::Addrs;
-use Form::Astr;
-use Form::Bool;
-use Form::Buf;
-use Form::Cint;
-use Form::Clong;
-use Form::Counted;
-use Form::Digest;
-use Form::Headers;
-use Form::I32;
-use Form::I64;
-use Form::IpBody;
-use Form::List;
-use Form::MergeId;
-use Form::Opt;
-use Form::Str;
-use Form::Token;
-use Form::U8;
-use Form::U16;
-use Form::ViewId;
+use Form::{
+    Addr, Addrs, Astr, Bool, Buf, Cint, Clong, Counted, Digest, Headers, I32, I64, IpBody, List,
+    MergeId, Opt, Str, Token, U8, U16, ViewId,
+};
 
 const NAKACK: Names =
     &[(1, "MSG"), (2, "XMIT_REQ"), (3, "XMIT_RSP"), (4, "HIGHEST_SEQNO"), (5, "ACK")];
@@ -185,7 +158,7 @@ layouts! {
     GMS: [
         field("kind", U8(GmsKind::ALL)),
         field("flags", U16(&[])),
-        // The address is no number: the flags are still the last one.
+        // An address is not numeric, so `When::Bit` below still tests the flags.
         field("member", Addr),
         Field { name: "merge id", form: MergeId, when: When::Bit(1 << 2) },
     ],
@@ -289,24 +262,24 @@ layouts! {
     INFO: [field("entries", List(&[Str, Str]))],
 }
 
-/// The layout of a class.
+/// Returns the layout of the header class with this magic id.
 #[must_use]
 pub fn layout(magic: i16) -> Option<&'static Layout> {
     LAYOUTS.iter().find(|l| l.magic == magic)
 }
 
 impl Layout {
-    /// Reads a body by its layout alone, without keeping anything.
+    /// Skips a header body using only its layout.
     pub fn skip(&self, r: &mut Reader) -> Decoded<()> {
         let mut kind = 0;
         let mut last = 0;
         for (i, field) in self.fields.iter().enumerate() {
-            let there = match field.when {
+            let present = match field.when {
                 When::Always => true,
                 When::Kind(kinds) => kinds.contains(&kind),
                 When::Bit(bit) => last & bit != 0,
             };
-            if !there {
+            if !present {
                 continue;
             }
             if let Some(n) = skip(field.form, r)? {
@@ -320,61 +293,61 @@ impl Layout {
     }
 }
 
-/// Reads one field; a number is returned.
+/// Skips one field. Returns the value of a fixed-width integer field.
 fn skip(form: Form, r: &mut Reader) -> Decoded<Option<i64>> {
-    const WHAT: &str = "header field";
+    const FIELD: &str = "header field";
     match form {
-        U8(_) => return Ok(Some(i64::from(r.u8(WHAT)?))),
-        U16(_) => return Ok(Some(i64::from(r.u16(WHAT)?))),
-        I32 => return Ok(Some(i64::from(r.i32(WHAT)?))),
-        I64 => return Ok(Some(r.i64(WHAT)?)),
-        Bool => drop(r.bool(WHAT)?),
-        Cint => drop(r.cint(WHAT)?),
-        Clong => drop(r.clong(WHAT)?),
-        Str => drop(r.str(WHAT)?),
-        Astr => drop(r.astr(WHAT)?),
-        Buf => drop(r.buf(WHAT)?),
-        Counted => drop(r.counted(WHAT)?),
+        U8(_) => return Ok(Some(i64::from(r.u8(FIELD)?))),
+        U16(_) => return Ok(Some(i64::from(r.u16(FIELD)?))),
+        I32 => return Ok(Some(i64::from(r.i32(FIELD)?))),
+        I64 => return Ok(Some(r.i64(FIELD)?)),
+        Bool => drop(r.bool(FIELD)?),
+        Cint => drop(r.cint(FIELD)?),
+        Clong => drop(r.clong(FIELD)?),
+        Str => drop(r.str(FIELD)?),
+        Astr => drop(r.astr(FIELD)?),
+        Buf => drop(r.buf(FIELD)?),
+        Counted => drop(r.counted(FIELD)?),
         Addr => addr(r)?,
         Addrs => drop(addrs(r)?),
         IpBody => ip(r)?,
         ViewId => {
             addr(r)?;
-            r.clong(WHAT)?;
+            r.clong(FIELD)?;
         }
         MergeId => {
             addr(r)?;
-            r.i32(WHAT)?;
+            r.i32(FIELD)?;
         }
         Digest => {
             for _ in 0..addrs(r)? {
-                r.lseq(WHAT)?;
+                r.lseq(FIELD)?;
             }
         }
-        Token => match r.i16(WHAT)? {
-            // FixedMembershipToken, X509Token, and those that travel by name.
-            16 => drop(r.str(WHAT)?),
-            17 => drop(r.buf(WHAT)?),
+        Token => match r.i16(FIELD)? {
+            // FixedMembershipToken, X509Token, and tokens identified by class name.
+            16 => drop(r.str(FIELD)?),
+            17 => drop(r.buf(FIELD)?),
             _ => {
-                if r.utf(WHAT)?.ends_with("Krb5Token") {
-                    r.str(WHAT)?;
+                if r.utf(FIELD)?.ends_with("Krb5Token") {
+                    r.str(FIELD)?;
                 }
             }
         },
         Headers => {
-            for _ in 0..r.i16(WHAT)? {
-                let (_prot, magic) = (ProtId(r.i16(WHAT)?), r.i16(WHAT)?);
-                let unknown = r.error(WHAT, DecodeErrorKind::UnknownHeader(magic));
-                r.nested(WHAT, |r| layout(magic).ok_or(unknown)?.skip(r))?;
+            for _ in 0..r.i16(FIELD)? {
+                let (_prot, magic) = (ProtId(r.i16(FIELD)?), r.i16(FIELD)?);
+                let unknown = r.error(FIELD, DecodeErrorKind::UnknownHeader(magic));
+                r.nested(FIELD, |r| layout(magic).ok_or(unknown)?.skip(r))?;
             }
         }
         Opt(inner) => {
-            if r.bool(WHAT)? {
+            if r.bool(FIELD)? {
                 skip(*inner, r)?;
             }
         }
         List(inner) => {
-            for _ in 0..r.i32(WHAT)? {
+            for _ in 0..r.i32(FIELD)? {
                 for form in inner {
                     skip(*form, r)?;
                 }

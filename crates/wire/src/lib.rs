@@ -1,8 +1,11 @@
-//! The JGroups 5.5 wire format.
+//! Codecs for the JGroups 5.5 wire format.
 //!
-//! This crate says what bytes mean and nothing else: it has no clock, no socket and no protocol
-//! logic. Values own no copy of their encoding; a decoded payload is a slice of the buffer it came
-//! from. Input from a peer never panics and never allocates more than its own bytes justify.
+//! This crate only encodes and decodes: it has no clock, no I/O and no protocol logic. Decoded
+//! values do not retain their encoding, and a decoded payload is a slice of the input buffer.
+//! Decoding untrusted input never panics, and its memory use is proportional to the input length.
+//!
+//! `docs/reference/wire-format.md` describes the format and the notation (`cint`, `str`, `addr`, ...) used in
+//! the layout tables of this crate.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -13,6 +16,7 @@ extern crate std;
 pub mod address;
 pub mod address_codec;
 pub mod changes;
+mod context;
 pub mod counter;
 pub mod digest;
 pub mod error;
@@ -50,57 +54,31 @@ pub mod view_digest;
 pub mod wrapped;
 pub mod writer;
 
-pub use address::Address;
-pub use address::IpAddress;
-pub use address::Uuid;
+pub use address::{Address, IpAddress, Uuid};
 pub use changes::Changes;
-pub use counter::CounterAsk;
-pub use counter::CounterOwner;
-pub use counter::CounterPayload;
-pub use counter::NamedCounter;
-pub use digest::Digest;
-pub use digest::RefDigest;
-pub use digest::SeqnoList;
-pub use digest::SeqnoPair;
-pub use error::DecodeError;
-pub use error::DecodeErrorKind;
+pub use context::Context;
+pub use counter::{CounterOperation, CounterOwner, CounterPayload, NamedCounter};
+pub use digest::{Digest, RefDigest, SeqnoList, SeqnoPair};
+pub use error::{DecodeError, DecodeErrorKind};
 pub use exception::Exception;
-pub use flags::Flags;
-pub use flags::Hints;
-pub use frame::Frame;
-pub use frame::FrameBody;
-pub use frame::FrameWriter;
-pub use header::Header;
+pub use flags::{Flags, Hints};
+pub use frame::{Frame, FrameBody, FrameWriter};
+pub use header::{CustomHeader, Header};
 pub use headers::Headers;
 pub use ids::ProtId;
 pub use join_rsp::JoinRsp;
-pub use message::Body;
-pub use message::Message;
-pub use method_call::Method;
-pub use method_call::MethodCall;
-pub use object::Object;
-pub use object::Value;
+pub use message::{Body, Message};
+pub use method_call::{Method, MethodCall};
+pub use object::{Object, Value};
 pub use ping::PingData;
 pub use primitive::WriteExt;
-pub use reader::Decoded;
-pub use reader::MAX_MESSAGES;
-pub use reader::Reader;
+pub use reader::{Decoded, MAX_MESSAGES, Reader};
 pub use run::RunStart;
 pub use show::show_frame;
-pub use stable_payload::StablePayload;
-pub use stable_payload::StablePayloadKind;
-pub use unwritable::Unwritable;
-pub use unwritable::check_name;
+pub use stable_payload::{StablePayload, StablePayloadKind};
+pub use unwritable::{Unwritable, check_name};
 pub use version::Version;
-pub use view::DeltaView;
-pub use view::MergeId;
-pub use view::View;
-pub use view::ViewId;
-pub use view_digest::DigestKind;
-pub use view_digest::ViewDigest;
-pub use view_digest::ViewKind;
+pub use view::{DeltaView, MergeId, View, ViewId};
+pub use view_digest::{DigestKind, ViewDigest, ViewKind};
 pub use wrapped::Wrapped;
-pub use writer::Counter;
-pub use writer::Decode;
-pub use writer::Encode;
-pub use writer::Writer;
+pub use writer::{Counter, Decode, Encode, Writer};

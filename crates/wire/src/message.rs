@@ -1,79 +1,76 @@
-//! Messages (WIRE §6): destination, source, flags, headers, and a body of one of eight kinds.
+//! Messages: destination, source, flags, headers, and a body of one of eight built-in types.
 
-use crate::Address;
-use crate::Flags;
-use crate::Headers;
-use crate::Hints;
-use crate::Object;
+use crate::{Address, Flags, Headers, Hints, Object};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A message. `Default` is an empty multicast.
+/// A JGroups message. The default value is an empty multicast.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Message {
-    /// Destination; `None` is the whole group.
+    /// The destination, or `None` for the whole group.
     pub dest: Option<Address>,
-    /// Source; set by the transport when it is not set before.
+    /// The source. The transport fills it in if it is unset.
     pub src: Option<Address>,
-    /// Flags that travel.
+    /// Flags that are sent with the message.
     pub flags: Flags,
-    /// Hints that do not.
+    /// Process-local flags that are not sent.
     pub hints: Hints,
-    /// What the protocols added.
+    /// The headers added by protocols.
     pub headers: Headers,
     /// The payload.
     pub body: Body,
 }
 
-/// The payload of a message, by message type (WIRE §6.2).
+/// The payload of a message, with one variant per JGroups message type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Body {
-    /// Type 2: nothing.
+    /// Type 2 (`EmptyMessage`): no payload.
     #[default]
     Empty,
-    /// Type 0: bytes, or null.
+    /// Type 0 (`BytesMessage`): bytes, or null.
     Bytes(Option<Bytes>),
-    /// Type 1: as type 0, with a "direct memory" mark.
+    /// Type 1 (`NioMessage`): bytes with a direct-memory flag.
     Nio {
-        /// The mark.
+        /// The direct-memory flag.
         direct: bool,
         /// The bytes, or null.
         bytes: Option<Bytes>,
     },
-    /// Type 3: a typed object, or null.
+    /// Type 3 (`ObjectMessage`): a typed object, or null.
     Object(Option<Box<Object>>),
-    /// Type 4: one number.
+    /// Type 4 (`LongMessage`): a 64-bit integer.
     Long(i64),
-    /// Type 5: messages in one.
+    /// Type 5 (`CompositeMessage`): nested messages.
     Composite(Vec<Message>),
-    /// Type 6: a slice of another message.
+    /// Type 6 (`FragmentedMessage`): a slice of another message.
     Fragment(Bytes),
-    /// Type 7: messages of one original sender.
+    /// Type 7 (`BatchMessage`): nested messages from one original sender.
     Batch {
-        /// Who sent them.
+        /// The original sender.
         sender: Option<Address>,
         /// The messages.
         messages: Vec<Message>,
     },
-    /// Types from 32 on: registered by users; opaque here, allowed only where the end is known.
+    /// A user-registered type (id 32 or higher). The payload is opaque and has no length prefix, so
+    /// it is allowed only where it extends to the end of the input.
     User(i16, Bytes),
 }
 
 impl Body {
-    /// A byte payload.
+    /// Creates a byte payload.
     #[must_use]
     pub fn bytes(b: impl Into<Bytes>) -> Self {
         Body::Bytes(Some(b.into()))
     }
 
-    /// A typed object.
+    /// Creates a typed object payload.
     #[must_use]
     pub fn object(o: Object) -> Self {
         Body::Object(Some(Box::new(o)))
     }
 
-    /// The message type id that precedes a message with this body.
+    /// Returns the type id that precedes a message with this body.
     #[must_use]
     #[inline]
     pub fn type_id(&self) -> i16 {
@@ -90,7 +87,7 @@ impl Body {
         }
     }
 
-    /// The bytes of a byte payload (types 0 and 1), when there are any.
+    /// Returns the bytes of a non-null byte payload (types 0 and 1).
     #[must_use]
     #[inline]
     pub fn as_bytes(&self) -> Option<&Bytes> {
@@ -102,40 +99,41 @@ impl Body {
 }
 
 impl Message {
-    /// A multicast with this body.
+    /// Creates a multicast message.
     #[must_use]
     #[inline]
     pub fn multicast(body: Body) -> Self {
         Self { body, ..Self::default() }
     }
 
-    /// A unicast with this body.
+    /// Creates a unicast message.
     #[must_use]
     pub fn unicast(to: impl Into<Address>, body: Body) -> Self {
         Self { dest: Some(to.into()), body, ..Self::default() }
     }
 
-    /// With these flags added.
+    /// Returns the message with `flags` added.
     #[must_use]
     pub fn with_flags(mut self, flags: Flags) -> Self {
         self.flags |= flags;
         self
     }
 
-    /// Marks this as control traffic, which waits neither for credit nor for room in a send window.
+    /// Marks the message as control traffic, which waits neither for credit nor for capacity in a
+    /// send window.
     pub fn mark_control(&mut self) {
         self.flags |= Flags::NO_FC;
         self.hints |= Hints::CONTROL;
     }
 
-    /// The same message after [`Message::mark_control`].
+    /// Returns the message marked as control traffic; see [`Message::mark_control`].
     #[must_use]
     pub fn into_control(mut self) -> Self {
         self.mark_control();
         self
     }
 
-    /// With this header, replacing one of the same protocol.
+    /// Returns the message with `header` added, replacing any header of the same protocol.
     #[must_use]
     #[inline]
     pub fn with_header(mut self, id: crate::ProtId, header: crate::Header) -> Self {
@@ -143,14 +141,14 @@ impl Message {
         self
     }
 
-    /// Whether any of `flags` is set.
+    /// Returns whether any of `flags` is set.
     #[must_use]
     #[inline]
     pub fn has(&self, flags: Flags) -> bool {
         self.flags.intersects(flags)
     }
 
-    /// Whether this is a message to the whole group.
+    /// Returns whether the message is addressed to the whole group.
     #[must_use]
     #[inline]
     pub fn is_multicast(&self) -> bool {

@@ -1,5 +1,7 @@
-//! How messages travel (WIRE §6). The type id stands before the message and is written by what
-//! contains it, or, on MPING's and FD_SOCK2's channels, not at all.
+//! Encoding of messages.
+//!
+//! The container writes the type id before each message. MPING datagrams and FD_SOCK2 frames omit
+//! it.
 //!
 //! | bytes | field |
 //! |-------|-------|
@@ -12,70 +14,63 @@
 //!
 //! Matches `BaseMessage.writeTo` and `writeToNoAddrs`, and `writePayload` of each message class.
 
-use crate::Address;
-use crate::Body;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Flags;
-use crate::Header;
-use crate::Headers;
-use crate::Message;
-use crate::Object;
-use crate::ProtId;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{
+    Address, Body, Decode, Decoded, Encode, Flags, Header, Headers, Message, Object, ProtId,
+    Reader, Writer,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 const DEST: u8 = 1;
 const SRC: u8 = 2;
 
-/// More headers than any stack has protocols; a count above it is an attack on our time.
+/// Maximum number of headers per message. No stack has this many protocols, and the limit bounds
+/// the decoding time for hostile input.
 const MAX_HEADERS: i16 = 64;
 
-/// The smallest message in a list: type id, leading byte, flags, number of headers.
-pub(crate) const MIN_LISTED: usize = 7;
+/// Minimum size of a message in a list, in bytes: type id, leading byte, flags and header count.
+pub(crate) const MIN_LISTED_LEN: usize = 7;
 
-/// What a message in a list likely has at least, with the headers of a reliable protocol and of the
-/// transport.
-const LIKELY_LISTED: usize = 48;
+/// Typical minimum size of a message in a list, in bytes, including the headers of a reliability
+/// protocol and the transport.
+const TYPICAL_LISTED_LEN: usize = 48;
 
-/// The first type id that belongs to users.
+/// The lowest type id available for user-defined message types.
 pub(crate) const FIRST_USER_TYPE: i16 = 32;
 
-/// Which addresses of a message are written.
+/// Selects the addresses that are encoded with a message.
 #[derive(Clone, Copy)]
 enum Addresses<'a> {
-    /// Both, where present.
+    /// Destination and source, if present.
     Own,
-    /// In a list: never the destination, and the source only if it differs from the list's.
+    /// For a list element: no destination, and the source only if it differs from the list's
+    /// source.
     Listed { src: Option<&'a Address> },
 }
 
-/// Where a message stands.
+/// The position of a message within its container.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    /// It is the last thing in the reader: a payload of unknown form may take the rest.
-    Alone,
-    /// Others may follow, and the addresses are those of the list.
+enum Position {
+    /// The message is last in the input, so a user-defined payload may consume the remaining bytes.
+    Last,
+    /// The message is a list element: other messages may follow, and it inherits the list's
+    /// addresses.
     Listed,
 }
 
-/// What a container presets and promises for the messages in it.
+/// The addresses and position that a container supplies to its messages.
 #[derive(Clone, Copy)]
 struct Container<'a> {
     dest: Option<&'a Address>,
     src: Option<&'a Address>,
-    place: Place,
+    position: Position,
 }
 
-/// The message with its type id in front: what a packet with a single message, a fragment, a
-/// compressed or a forwarded message holds.
+/// Writes the type id and the message. This form is used in single-message packets and inside
+/// fragmented, compressed and forwarded messages.
 impl Encode for Message {
     fn encode(&self, w: &mut impl Writer) {
         w.i16(self.body.type_id());
@@ -83,7 +78,7 @@ impl Encode for Message {
     }
 }
 
-/// Reads a type id and the message; types of users (from 32 on) take all that is left in `r`.
+/// Reads a type id and a message. User-defined types (32 and higher) consume the rest of `r`.
 impl Decode for Message {
     fn decode(r: &mut Reader) -> Decoded<Self> {
         let type_id = r.i16("message type")?;
@@ -97,9 +92,9 @@ impl Message {
         self.encode_with(Addresses::Own, w);
     }
 
-    /// Reads a message of type `type_id`; types of users take all that is left in `r`.
+    /// Reads a message of type `type_id`. User-defined types consume the rest of `r`.
     pub fn decode_untyped(type_id: i16, r: &mut Reader) -> Decoded<Self> {
-        Self::decode_in(type_id, Container { dest: None, src: None, place: Place::Alone }, r)
+        Self::decode_in(type_id, Container { dest: None, src: None, position: Position::Last }, r)
     }
 
     /// Writes the message as an element of a list from `src`, with its type id.
@@ -108,18 +103,18 @@ impl Message {
         self.encode_with(Addresses::Listed { src }, w);
     }
 
-    /// Reads an element of a list to `dest` from `src`.
+    /// Reads an element of a list with destination `dest` and source `src`.
     pub fn decode_listed(
         dest: Option<&Address>,
         src: Option<&Address>,
         r: &mut Reader,
     ) -> Decoded<Self> {
         let type_id = r.i16("message type")?;
-        Self::decode_in(type_id, Container { dest, src, place: Place::Listed }, r)
+        Self::decode_in(type_id, Container { dest, src, position: Position::Listed }, r)
     }
 
-    /// How many bytes [`encode_listed`](Self::encode_listed) writes: a bundler adds these up to
-    /// stay below its `max_size`.
+    /// Returns the number of bytes that [`encode_listed`](Self::encode_listed) writes. A bundler
+    /// sums these sizes to stay below its `max_size`.
     #[must_use]
     pub fn listed_len(&self, src: Option<&Address>) -> usize {
         let mut n = crate::Counter::default();
@@ -127,9 +122,10 @@ impl Message {
         n.0
     }
 
-    /// The length of the payload as flow control and fragmentation count it (WIRE §6.4,
-    /// `Message.getLength`): bytes for byte payloads, 0 for an empty message, the computed size for
-    /// objects, the sum for messages that contain messages.
+    /// Returns the payload length used by flow control and fragmentation (`Message.getLength`).
+    ///
+    /// This is the byte count for byte payloads, 0 for an empty message, the computed size for
+    /// objects, and the sum over all nested messages for composite and batch messages.
     #[must_use]
     #[inline]
     pub fn length(&self) -> usize {
@@ -156,15 +152,16 @@ impl Message {
         let flags = Flags::from_bits_retain(r.u16("message flags")?);
         let own_dest = if leading & DEST != 0 { decode_addr(r)? } else { None };
         let own_src = if leading & SRC != 0 { decode_addr(r)? } else { None };
-        // No writer names a destination within a list. If one is there, that of the list wins, so
-        // that a message cannot claim another destination than its packet.
-        let dest = match container.place {
-            Place::Alone => own_dest,
-            Place::Listed => preset(container.dest, r)?,
+        // Encoders never write a destination inside a list. If one is present, the list's
+        // destination takes precedence, so a message cannot claim a different destination than its
+        // packet.
+        let dest = match container.position {
+            Position::Last => own_dest,
+            Position::Listed => inherit(container.dest, r)?,
         };
         let src = match own_src {
             Some(src) => Some(src),
-            None => preset(container.src, r)?,
+            None => inherit(container.src, r)?,
         };
         let headers = Headers::decode(r)?;
         let own = Container { dest: dest.as_ref(), src: src.as_ref(), ..container };
@@ -173,8 +170,8 @@ impl Message {
     }
 }
 
-/// A copy of the address that a container presets.
-fn preset(address: Option<&Address>, r: &mut Reader) -> Decoded<Option<Address>> {
+/// Clones an address inherited from the container and charges the copy to the reader's budget.
+fn inherit(address: Option<&Address>, r: &mut Reader) -> Decoded<Option<Address>> {
     if let Some(address) = address {
         r.charge(address.clone_cost(), "address")?;
     }
@@ -197,18 +194,20 @@ impl Encode for Headers {
 
 impl Decode for Headers {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "number of headers";
-        let n = r.i16(WHAT)?;
+        const FIELD: &str = "number of headers";
+        let n = r.i16(FIELD)?;
         if !(0..=MAX_HEADERS).contains(&n) {
-            return Err(r.error(WHAT, DecodeErrorKind::TooLong(n as u64)));
+            return Err(r.error(FIELD, DecodeErrorKind::TooLong(n as u64)));
         }
-        // The count is a claim: room for those of a call, and for more when they come.
+        // The count is untrusted. Preallocate only for the three headers of an RPC and grow on
+        // demand.
         let mut headers = Headers::with_capacity(n.min(3) as usize);
         for _ in 0..n {
             let prot = ProtId(r.i16("protocol id")?);
             let magic = r.i16("header class")?;
             let header = Header::decode(prot, magic, r)?;
-            // Java would keep both and only ever find the first.
+            // Drop duplicates: JGroups keeps both headers, but its lookup only ever finds the
+            // first.
             if headers.get(prot).is_none() {
                 headers.put(prot, header);
             }
@@ -218,7 +217,7 @@ impl Decode for Headers {
 }
 
 impl Body {
-    /// The length of the payload as flow control counts it; see [`Message::length`].
+    /// Returns the payload length used by flow control; see [`Message::length`].
     #[must_use]
     #[inline]
     pub fn length(&self) -> usize {
@@ -251,10 +250,10 @@ impl Body {
     /// | 2 Empty | nothing |
     /// | 3 Object | gen |
     /// | 4 Long | clong |
-    /// | 5 Composite | i32 count; each i16 type id, message without what equals the outer one's |
+    /// | 5 Composite | i32 count; each i16 type id, message without the inherited addresses |
     /// | 6 Fragment | i32 length, bytes |
-    /// | 7 Batch | i32 count, addr sender; each as in 5 with that sender |
-    /// | ≥ 32 | of the user |
+    /// | 7 Batch | i32 count, addr sender; messages as in type 5, inheriting that sender |
+    /// | ≥ 32 | user-defined |
     fn encode_payload(&self, src: Option<&Address>, w: &mut impl Writer) {
         match self {
             Body::Empty => {}
@@ -283,30 +282,32 @@ impl Body {
         }
     }
 
-    /// Reads the payload of a message whose own addresses are those in `message`.
+    /// Reads a payload. `message` holds the addresses and position of the enclosing message.
     fn decode_payload(type_id: i16, message: Container<'_>, r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "payload";
+        const FIELD: &str = "payload";
         Ok(match type_id {
-            0 => Body::Bytes(r.counted(WHAT)?),
-            1 => Body::Nio { direct: r.bool(WHAT)?, bytes: r.counted(WHAT)? },
+            0 => Body::Bytes(r.counted(FIELD)?),
+            1 => Body::Nio { direct: r.bool(FIELD)?, bytes: r.counted(FIELD)? },
             2 => Body::Empty,
             3 => Body::Object(Object::decode_gen(r)?.map(Box::new)),
-            4 => Body::Long(r.clong(WHAT)?),
+            4 => Body::Long(r.clong(FIELD)?),
             5 => {
-                let n = r.i32(WHAT)?;
+                let n = r.i32(FIELD)?;
                 Body::Composite(decode_messages(n, message.dest, message.src, r)?)
             }
-            6 => match r.counted(WHAT)? {
+            6 => match r.counted(FIELD)? {
                 Some(b) => Body::Fragment(b),
-                None => return Err(r.error(WHAT, DecodeErrorKind::BadValue)),
+                None => return Err(r.error(FIELD, DecodeErrorKind::BadValue)),
             },
             7 => {
-                let n = r.i32(WHAT)?;
+                let n = r.i32(FIELD)?;
                 let sender = decode_addr(r)?;
                 let messages = decode_messages(n, message.dest, sender.as_ref(), r)?;
                 Body::Batch { sender, messages }
             }
-            FIRST_USER_TYPE.. if message.place == Place::Alone => Body::User(type_id, r.rest()),
+            FIRST_USER_TYPE.. if message.position == Position::Last => {
+                Body::User(type_id, r.rest())
+            }
             n => {
                 return Err(r.error("message type", DecodeErrorKind::BadTag(u32::from(n as u16))));
             }
@@ -314,7 +315,7 @@ impl Body {
     }
 }
 
-/// Reads `n` messages of a list, a composite or a batch.
+/// Reads `n` messages of a list, a composite message or a batch message.
 pub(crate) fn decode_messages(
     n: i32,
     dest: Option<&Address>,
@@ -322,11 +323,11 @@ pub(crate) fn decode_messages(
     r: &mut Reader,
 ) -> Decoded<Vec<Message>> {
     r.nested("message list", |r| {
-        let n = r.count(i64::from(n), MIN_LISTED, "message list")?;
+        let n = r.count(i64::from(n), MIN_LISTED_LEN, "message list")?;
         r.claim_messages(n, "message list")?;
-        // The count is a peer's claim until the messages were read: room for as many as the bytes
-        // may well hold, not for as many as they could.
-        let mut messages = Vec::with_capacity(n.min(8 + r.remaining() / LIKELY_LISTED));
+        // The count is untrusted. Preallocate for the number of typically sized messages that fit
+        // in the remaining input, not for the theoretical maximum.
+        let mut messages = Vec::with_capacity(n.min(8 + r.remaining() / TYPICAL_LISTED_LEN));
         for _ in 0..n {
             messages.push(Message::decode_listed(dest, src, r)?);
         }

@@ -1,52 +1,47 @@
-//! Calls of methods by name or number, as JGroups' RpcDispatcher sends them (WIRE §30.2).
+//! RPC invocations by method name or id, as sent by JGroups' `RpcDispatcher`.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::Object;
-use crate::object::Value;
+use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A method to be called, and with what.
+/// A method invocation with its arguments (JGroups `MethodCall`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MethodCall {
-    /// Which method.
+    /// The method to invoke.
     pub method: Method,
-    /// What it is called with.
+    /// The arguments.
     pub args: Vec<Value>,
 }
 
-/// How a [`MethodCall`] names its method.
+/// The identification of the method in a [`MethodCall`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// By name and the classes of its parameters, as the tags of [`Value::Class`].
+    /// A method name and parameter types, given as [`Value::Class`] tags.
     Named {
-        /// The name.
+        /// The method name.
         name: String,
-        /// One class per parameter; Java looks for the method with exactly these.
+        /// One class tag per parameter. JGroups looks up the method with exactly these types.
         types: Vec<u8>,
     },
-    /// By a number that caller and callee have agreed on.
+    /// A method id agreed between client and server.
     Numbered(i16),
 }
 
-/// The class of a call, inside an object buffer.
+/// The magic id of `MethodCall` inside an object buffer.
 const MAGIC: i16 = 18;
 /// The tag of a streamable object.
 const STREAMABLE: u8 = 50;
 /// The tag of a class.
 const CLASS: u8 = 19;
-/// Parameters and types have one byte for their number.
-const MOST: usize = u8::MAX as usize;
+/// Maximum number of arguments or parameter types. Both counts are encoded in one byte.
+const MAX_ARGS: usize = u8::MAX as usize;
 
 impl MethodCall {
-    /// The call as the payload of an ObjectMessage: an object buffer wrapped with magic 20.
+    /// Converts the call to an `ObjectMessage` payload: an object buffer wrapped with magic 20.
     #[must_use]
     pub fn to_object(&self) -> Object {
         let mut out = Vec::new();
@@ -57,7 +52,8 @@ impl MethodCall {
         Object::Wrapped(Some(Bytes::from(out)))
     }
 
-    /// The call in the payload of an ObjectMessage; `None` if the object is no call at all.
+    /// Decodes a call from an `ObjectMessage` payload. Returns `None` if the object is not a
+    /// `MethodCall`.
     #[must_use]
     pub fn from_object(object: &Object) -> Option<Decoded<MethodCall>> {
         let Object::Wrapped(Some(buffer)) = object else { return None };
@@ -71,25 +67,25 @@ impl MethodCall {
         Some(MethodCall::decode(&mut r).and_then(|call| r.finish("method call").map(|()| call)))
     }
 
-    /// Whether the format has room for all types and arguments.
+    /// Returns whether the call has at most 255 parameter types and 255 arguments.
     #[must_use]
     pub fn fits(&self) -> bool {
         let types = match &self.method {
             Method::Named { types, .. } => types.len(),
             Method::Numbered(_) => 0,
         };
-        types <= MOST && self.args.len() <= MOST
+        types <= MAX_ARGS && self.args.len() <= MAX_ARGS
     }
 }
 
-/// Matches `MethodCall.writeTo`. More than 255 types or arguments have no place in it
-/// ([`MethodCall::fits`]): what is too much is not written.
+/// Matches `MethodCall.writeTo`. Parameter types and arguments beyond the first 255 are not
+/// written; see [`MethodCall::fits`].
 ///
 /// | bytes | field |
 /// |-------|-------|
-/// | 1 | 01: by number, and 2 bytes of it follow |
-/// | … | 00: str name, u8 number of types, each an object stream of a class |
-/// | 1 | number of arguments, each an object stream |
+/// | 1 | 01: by id, followed by the i16 id |
+/// | … | 00: str name, u8 number of types, each a class in object stream encoding |
+/// | 1 | number of arguments, each in object stream encoding |
 impl Encode for MethodCall {
     fn encode(&self, w: &mut impl Writer) {
         match &self.method {
@@ -100,24 +96,26 @@ impl Encode for MethodCall {
             Method::Named { name, types } => {
                 w.bool(false);
                 w.str(Some(name));
-                let types = &types[..types.len().min(MOST)];
+                let types = &types[..types.len().min(MAX_ARGS)];
                 w.u8(types.len() as u8);
                 types.iter().for_each(|tag| Value::Class(*tag).encode_stream(w));
             }
         }
-        let args = &self.args[..self.args.len().min(MOST)];
+        let args = &self.args[..self.args.len().min(MAX_ARGS)];
         w.u8(args.len() as u8);
         args.iter().for_each(|value| value.encode_stream(w));
     }
 }
 
-/// Matches `MethodCall.readFrom`. A parameter class outside the table is Java serialisation, whose
-/// end only Java can find: such a call is an error. So is an argument in Java serialisation that is
-/// not the last one.
+/// Matches `MethodCall.readFrom`.
+///
+/// A parameter class without a tag uses Java serialisation, whose end only Java can determine, so
+/// such a call is an error. The same applies to a Java-serialised argument that is not the last
+/// one.
 impl Decode for MethodCall {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let method = match r.bool("call by number")? {
-            true => Method::Numbered(r.i16("method number")?),
+        let method = match r.bool("method id flag")? {
+            true => Method::Numbered(r.i16("method id")?),
             false => {
                 let name = r.str("method name")?;
                 let name = name.ok_or_else(|| r.error("method name", DecodeErrorKind::BadValue))?;
@@ -152,7 +150,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn a_call_survives_the_payload_of_a_message() {
+    fn call_round_trips_through_object_payload() {
         let call = MethodCall {
             method: Method::Named { name: "add".into(), types: vec![11, 13] },
             args: vec![Value::Int(1), Value::Long(2)],
@@ -161,20 +159,20 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_is_no_call_is_none() {
+    fn from_object_ignores_other_objects() {
         assert_eq!(MethodCall::from_object(&Object::Primitive(Value::Int(1))), None);
         assert_eq!(MethodCall::from_object(&Object::Wrapped(Some(Bytes::from_static(&[0])))), None);
     }
 
     #[test]
-    fn a_parameter_class_that_only_java_can_read_is_an_error() {
+    fn java_serialised_parameter_class_is_an_error() {
         let bytes = Bytes::from_static(b"\0\x01\0\x01m\x01\x33\xac\xed\0\x05");
         let read = MethodCall::decode(&mut Reader::new(bytes));
         assert_eq!(read.unwrap_err().kind, DecodeErrorKind::BadTag(51));
     }
 
     #[test]
-    fn as_many_arguments_as_the_count_can_say_are_written() {
+    fn at_most_255_arguments_are_written() {
         let call = |n| MethodCall { method: Method::Numbered(1), args: vec![Value::Null; n] };
         let written = |n| {
             let mut out = Vec::new();

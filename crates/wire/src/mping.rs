@@ -1,16 +1,13 @@
-//! The datagrams of MPING (WIRE §5.7): a bare BytesMessage, without version, packet flags or type
-//! id, on a multicast group of its own.
+//! MPING datagrams: a bare `BytesMessage` without version, packet flags or type id, sent to a
+//! dedicated multicast group.
 
-use crate::Decoded;
-use crate::Message;
-use crate::Reader;
-use crate::Writer;
+use crate::{Decoded, Message, Reader, Writer};
 use bytes::Bytes;
 
-/// The type id that every MPING datagram has and none carries.
+/// The implicit type id of every MPING datagram.
 const BYTES_MESSAGE: i16 = 0;
 
-/// Writes a discovery request for MPING's group; the body of `message` must be `Body::Bytes`.
+/// Writes a discovery request for the MPING group. The body of `message` must be `Body::Bytes`.
 pub fn encode(message: &Message, w: &mut impl Writer) {
     message.encode_untyped(w);
 }

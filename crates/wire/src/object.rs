@@ -1,66 +1,66 @@
-//! Typed objects: what an ObjectMessage carries, and values in JGroups' own encodings (WIRE §9).
+//! Typed objects carried by an `ObjectMessage`, and values in JGroups' own object encodings.
 
-use crate::Address;
-use crate::Digest;
-use crate::SeqnoList;
-use crate::View;
-use crate::ViewId;
+use crate::{Address, Digest, SeqnoList, View, ViewId};
 use alloc::string::String;
 use bytes::Bytes;
 
-/// An object with a magic id of its own, or a wrapped value.
+/// An object of a class with a magic id, or a wrapped value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Object {
-    /// Magic 15.
+    /// A list of seqnos (magic 15).
     SeqnoList(SeqnoList),
-    /// Magic 9 (`mutable == false`) or 10.
+    /// A `Digest` (magic 9) or `MutableDigest` (magic 10).
     Digest {
-        /// Which of the two classes Java used; they have one encoding.
+        /// Whether the class is `MutableDigest`. Both classes have the same encoding.
         mutable: bool,
         /// The digest.
         digest: Digest,
     },
-    /// Magic 4 or 6, told apart by the subgroups.
+    /// A `View` (magic 4), or a `MergeView` (magic 6) if it has subgroups.
     View(View),
-    /// Magic 5.
+    /// A view id (magic 5).
     ViewId(ViewId),
-    /// Magics 1, 11, 12, 13, 14, 19, 22: an address of any kind.
+    /// An address of any class (magic 1, 11, 12, 13, 14, 19 or 22).
     Address(Address),
-    /// Magic 21: a primitive, string or byte array in stream encoding.
+    /// A primitive, string or byte array in object stream encoding (magic 21).
     Primitive(Value),
-    /// Magic 20: an object buffer (WIRE §9.1), or null.
+    /// An object buffer, or null (magic 20); see [`Value::decode_buffer`].
     Wrapped(Option<Bytes>),
 }
 
-/// A value in JGroups' own encodings. Anything else stays an opaque blob and is never instantiated.
+/// A value in JGroups' own object encodings. Other objects are kept as opaque bytes and never
+/// instantiated.
+///
+/// Where a variant lists two tags, the first is that of the primitive Java type and the second that
+/// of the boxed type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Tag 0.
+    /// Null (tag 0).
     Null,
-    /// Tags 1, 2. The bool beside it: whether the tag was that of the boxed type.
+    /// A `boolean` (tags 1, 2).
     Bool(bool),
-    /// Tag 4 (3).
+    /// A `byte` (tags 3, 4).
     Byte(i8),
-    /// Tag 6 (5).
+    /// A `char` (tags 5, 6).
     Char(u16),
-    /// Tag 8 (7), as bits so that equality is exact.
+    /// A `double` (tags 7, 8), stored as bits so that equality is exact.
     Double(u64),
-    /// Tag 10 (9), as bits.
+    /// A `float` (tags 9, 10), stored as bits so that equality is exact.
     Float(u32),
-    /// Tag 12 (11).
+    /// An `int` (tags 11, 12).
     Int(i32),
-    /// Tag 14 (13).
+    /// A `long` (tags 13, 14).
     Long(i64),
-    /// Tag 16 (15).
+    /// A `short` (tags 15, 16).
     Short(i16),
-    /// Tag 17.
+    /// A `String` (tag 17).
     Str(String),
-    /// Tag 18.
+    /// A `byte[]` (tag 18).
     Bytes(Bytes),
-    /// Tag 19: the class that a tag stands for.
+    /// A `Class` (tag 19), identified by the tag of its type.
     Class(u8),
-    /// Tag 50: a streamable object (gen), kept as its encoding: `01`, magic, body.
+    /// A `Streamable` object (tag 50), kept in its encoded `gen` form: `01`, magic id, body.
     Streamable(Bytes),
-    /// Tag 51: Java serialisation, opaque.
+    /// An opaque object in Java serialisation (tag 51).
     Java(Bytes),
 }

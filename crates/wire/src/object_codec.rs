@@ -1,29 +1,19 @@
-//! How typed objects travel (WIRE §9.3): presence, magic id, body.
+//! Encoding of typed objects (`gen` in layout tables): presence byte, magic id, body.
 //!
 //! | bytes | field |
 //! |-------|-------|
 //! | 1 | 00 null, 01 present |
 //! | 2 | magic id of the class |
-//! | … | body of that class; no length, so the class must be known |
+//! | … | body of that class; it has no length prefix, so the class must be known |
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Digest;
-use crate::Encode;
-use crate::Reader;
-use crate::SeqnoList;
-use crate::View;
-use crate::ViewId;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::Object;
-use crate::object::Value;
+use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Digest, Encode, Reader, SeqnoList, View, ViewId, Writer};
 use bytes::Bytes;
 
 impl Object {
-    /// The magic id of the object's class (WIRE §7.2).
+    /// Returns the magic id of the object's JGroups class.
     #[must_use]
     pub fn magic(&self) -> i16 {
         match self {
@@ -48,8 +38,8 @@ impl Object {
         }
     }
 
-    /// Reads an object or null. A class that is not known is an error: what follows it could not
-    /// be read.
+    /// Reads an object or null. An unknown class is an error, because the end of its body cannot be
+    /// determined.
     pub fn decode_gen(r: &mut Reader) -> Decoded<Option<Object>> {
         if !r.bool("object presence")? {
             return Ok(None);
@@ -79,7 +69,8 @@ impl Object {
             15 => Object::SeqnoList(SeqnoList::decode(r)?),
             20 => Object::Wrapped(r.counted("wrapped object")?),
             21 => match Value::decode_stream(r)? {
-                // Java wraps such values with magic 20. Here they would swallow what follows.
+                // JGroups wraps Java-serialised values with magic 20. Under magic 21 such a value
+                // would consume the rest of the input.
                 Value::Java(_) => return Err(r.error("object", DecodeErrorKind::BadTag(51))),
                 v => Object::Primitive(v),
             },
@@ -90,9 +81,11 @@ impl Object {
         })
     }
 
-    /// The size that Java computes for this object as a payload (presence, magic and body), which
-    /// flow control and fragmentation count (WIRE §6.4, §9.4). It differs from the bytes written
-    /// where a site address holds text beyond ASCII: Java counts its UTF-16 units.
+    /// Returns the payload size that JGroups computes for the object (presence byte, magic id and
+    /// body), which flow control and fragmentation use.
+    ///
+    /// The result differs from the encoded size if a site address contains non-ASCII text, because
+    /// JGroups counts UTF-16 code units.
     #[must_use]
     pub fn java_size(object: Option<&Object>) -> usize {
         let mut written = crate::Counter::default();
@@ -100,7 +93,8 @@ impl Object {
         written.0 - object.map_or(0, Object::uncounted_text)
     }
 
-    /// By how many bytes the texts in this object are longer than their UTF-16 units.
+    /// Returns the number of bytes by which the encoded strings in this object exceed their length
+    /// in UTF-16 code units.
     fn uncounted_text(&self) -> usize {
         fn of(a: &Address) -> usize {
             let (site, name) = match a {
@@ -125,7 +119,7 @@ impl Object {
     }
 }
 
-/// The encoding of an object that is not null, as a [`Value::Streamable`] holds it.
+/// Encodes a non-null object as a [`Value::Streamable`].
 impl From<&Object> for Value {
     fn from(object: &Object) -> Self {
         let mut out = alloc::vec::Vec::new();

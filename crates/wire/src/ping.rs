@@ -1,37 +1,28 @@
-//! What discovery says of a member (WIRE §10.2).
+//! Member descriptions exchanged by the discovery protocols.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::IpAddress;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::decode_addrs;
-use crate::address_codec::decode_ip_addr;
-use crate::address_codec::encode_addr;
-use crate::address_codec::encode_addrs;
-use crate::address_codec::encode_ip_addr;
+use crate::address_codec::{
+    decode_addr, decode_addrs, decode_ip_addr, encode_addr, encode_addrs, encode_ip_addr,
+};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, IpAddress, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A member as described in discovery traffic.
+/// A description of a member in a discovery request or response (JGroups `PingData`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PingData {
-    /// The member.
+    /// The logical address of the member.
     pub sender: Option<Address>,
-    /// It is a member of the cluster.
+    /// Whether the member has joined the cluster.
     pub server: bool,
-    /// It is the coordinator (implies `server`).
+    /// Whether the member is the coordinator. Implies `server`.
     pub coordinator: bool,
-    /// Its logical name.
+    /// The logical name of the member.
     pub name: Option<String>,
-    /// Where it is.
+    /// The physical address of the member.
     pub physical: Option<IpAddress>,
-    /// In requests: who is looked for; `None`: everybody.
+    /// In requests, the members to discover, or `None` for all members.
     pub wanted: Option<Vec<Address>>,
 }
 
@@ -46,7 +37,7 @@ const COORDINATOR: u8 = 2;
 /// | 1 | flags: 1 server, 2 coordinator (written as 3) |
 /// | str | logical name |
 /// | addr | physical address |
-/// | addrs | who is looked for |
+/// | addrs | members to discover |
 impl Encode for PingData {
     fn encode(&self, w: &mut impl Writer) {
         encode_addr(self.sender.as_ref(), w);
@@ -78,11 +69,11 @@ impl Decode for PingData {
 }
 
 impl PingData {
-    /// How many descriptions one message may hold: far more than JGroups names in one, and few
-    /// enough that reading them does not keep a member from its heartbeats.
+    /// Maximum number of entries in one message. This is far more than JGroups sends, but low
+    /// enough that decoding does not delay a member's heartbeats.
     pub const MAX_LISTED: usize = 4096;
 
-    /// Writes the payload of a discovery message: i32 count, then the descriptions.
+    /// Writes the payload of a discovery message: an i32 count, then the entries.
     pub fn encode_list(list: &[PingData], w: &mut impl Writer) {
         w.i32(list.len() as i32);
         for data in list {
@@ -93,7 +84,8 @@ impl PingData {
     /// Reads the payload of a discovery message.
     pub fn decode_list(r: &mut Reader) -> Decoded<Vec<PingData>> {
         let n = r.i32("ping data count")?;
-        // The smallest description: null, flags, null, null, null list.
+        // The smallest entry takes 6 bytes: null address, flags, null name, null address, null
+        // list.
         let n = r.count(i64::from(n), 6, "ping data count")?;
         if n > Self::MAX_LISTED {
             return Err(r.error("ping data count", DecodeErrorKind::TooLong(n as u64)));

@@ -1,23 +1,21 @@
-//! Compressed numbers, strings and containers (WIRE §2), as methods of [`Reader`] and of
-//! [`WriteExt`], which every [`Writer`] has.
+//! Compressed integers, strings and byte containers, as methods of [`Reader`] and of [`WriteExt`],
+//! which every [`Writer`] implements.
 //!
-//! Writing never fails: what the format cannot hold (a text of more than 65,534 bytes, a cluster
-//! name of more than 32,767) is cut at a character, so the bytes that follow stay readable.
-//! Reading never allocates before the length was checked against the bytes that are there.
+//! Writing never fails. A value that exceeds a format limit (65,534 bytes for a string, 32,767 for
+//! a cluster name) is truncated, a string at a character boundary, so that the following fields
+//! remain readable. Reading checks every length against the remaining input before it allocates.
 
-use crate::Decoded;
-use crate::Reader;
-use crate::Writer;
 use crate::digest::SeqnoPair;
 use crate::error::DecodeErrorKind;
+use crate::{Decoded, Reader, Writer};
 use alloc::string::String;
 use bytes::Bytes;
 
-/// The longest `utf`: 65,535 would be read as null by JGroups' own streams.
+/// Maximum length of a `utf` string in bytes. JGroups' streams read the length 65,535 as null.
 pub(crate) const MAX_UTF: usize = 65_534;
 
-/// How many low-order bytes carry `v`: the smallest n for which the arithmetic shift by 8·n bits is
-/// 0. Negative values never shift to 0 and take all eight.
+/// Returns the number of significant low-order bytes of `v`: the smallest n for which an arithmetic
+/// shift by 8·n bits yields 0. Negative values never shift to 0 and take all eight bytes.
 fn significant_bytes(v: i64) -> usize {
     match v {
         v if v < 0 => 8,
@@ -25,9 +23,9 @@ fn significant_bytes(v: i64) -> usize {
     }
 }
 
-/// The encodings of WIRE §2 that go beyond fixed-width numbers.
+/// Variable-length JGroups encodings, available on every [`Writer`].
 pub trait WriteExt: Writer {
-    /// A compressed 32-bit number. Matches `Bits.writeIntCompressed`.
+    /// Writes a compressed 32-bit integer. Matches `Bits.writeIntCompressed`.
     ///
     /// | bytes | field |
     /// |-------|-------|
@@ -41,7 +39,7 @@ pub trait WriteExt: Writer {
         self.put(&out[..=n]);
     }
 
-    /// A compressed 64-bit number: as `cint`, with up to 8 bytes. Matches
+    /// Writes a compressed 64-bit integer: like `cint`, with up to 8 bytes. Matches
     /// `Bits.writeLongCompressed`.
     fn clong(&mut self, v: i64) {
         let n = significant_bytes(v);
@@ -51,15 +49,16 @@ pub trait WriteExt: Writer {
         self.put(&out[..=n]);
     }
 
-    /// A pair of numbers. Matches `Bits.writeLongSequence`.
+    /// Writes a seqno pair. Matches `Bits.writeLongSequence`.
     ///
     /// | bytes | field |
     /// |-------|-------|
     /// | 1     | 0 if both are 0, else n1 << 4 \| n2 |
-    /// | n1    | the first, least significant byte first (the value 0 takes one byte) |
-    /// | n2    | second − first, the same way |
+    /// | n1    | the first seqno, least significant byte first (the value 0 takes one byte) |
+    /// | n2    | second − first, encoded the same way |
     ///
-    /// A second number below the first (Java refuses to write it) wraps, and reads back as it was.
+    /// If the second seqno is below the first, the difference wraps and the pair still round-trips.
+    /// JGroups refuses to write such a pair.
     fn lseq(&mut self, pair: SeqnoPair) {
         let (first, delta) = (pair.delivered, pair.received.wrapping_sub(pair.delivered));
         if first == 0 && delta == 0 {
@@ -73,8 +72,8 @@ pub trait WriteExt: Writer {
         self.put(&out[..1 + n1 + n2]);
     }
 
-    /// A text: u16 number of bytes, then modified UTF-8 (NUL as `c080`, characters above U+FFFF as
-    /// two surrogates of three bytes each). Matches `DataOutput.writeUTF`.
+    /// Writes a string: a u16 byte count, then modified UTF-8 (NUL as `c080`, characters above
+    /// U+FFFF as two surrogates of three bytes each). Matches `DataOutput.writeUTF`.
     fn utf(&mut self, s: &str) {
         let s = longest_prefix(s, MAX_UTF);
         self.u16(utf_len(s) as u16);
@@ -100,7 +99,7 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// A text or null as JGroups' in-memory stream writes it: null is the count `ffff`.
+    /// Writes a string or null as JGroups' in-memory output stream does: null is the count `ffff`.
     fn nullable_utf(&mut self, s: Option<&str>) {
         match s {
             None => self.u16(0xffff),
@@ -108,7 +107,7 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// An optional text: `00`, or `01` and a utf. Matches `Bits.writeString`.
+    /// Writes an optional string: `00`, or `01` and a utf. Matches `Bits.writeString`.
     fn str(&mut self, s: Option<&str>) {
         self.bool(s.is_some());
         if let Some(s) = s {
@@ -116,7 +115,7 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// A text inside object serialisation: `01`, i32 count and ASCII bytes; or `00` and a utf.
+    /// Writes a string in object encoding: `01`, an i32 count and ASCII bytes; or `00` and a utf.
     fn jstr(&mut self, s: &str) {
         self.bool(s.is_ascii());
         if s.is_ascii() {
@@ -127,7 +126,8 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// A cluster name: i16 count (−1 is null) and bytes. Matches `Bits.writeAsciiString`.
+    /// Writes a cluster name: an i16 count (−1 is null) and the bytes. Matches
+    /// `Bits.writeAsciiString`.
     fn astr(&mut self, s: Option<&[u8]>) {
         let Some(s) = s else { return self.i16(-1) };
         let s = &s[..s.len().min(i16::MAX as usize)];
@@ -135,7 +135,8 @@ pub trait WriteExt: Writer {
         self.put(s);
     }
 
-    /// Optional bytes: `00`, or `01`, i32 count and bytes. Matches `Util.writeByteBuffer`.
+    /// Writes optional bytes: `00`, or `01`, an i32 count and the bytes. Matches
+    /// `Util.writeByteBuffer`.
     fn buf(&mut self, b: Option<&Bytes>) {
         self.bool(b.is_some());
         if let Some(b) = b {
@@ -144,7 +145,7 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// Bytes behind an i32 count; −1 is null.
+    /// Writes bytes prefixed with an i32 count (−1 is null).
     fn counted(&mut self, b: Option<&Bytes>) {
         match b {
             None => self.i32(-1),
@@ -155,7 +156,7 @@ pub trait WriteExt: Writer {
         }
     }
 
-    /// An optional value: a presence byte, then the value if there is one.
+    /// Writes a presence byte, followed by the value if present.
     fn opt<T: crate::Encode>(&mut self, v: Option<&T>)
     where
         Self: Sized,
@@ -169,12 +170,12 @@ pub trait WriteExt: Writer {
 
 impl<W: Writer + ?Sized> WriteExt for W {}
 
-/// The number of bytes of `s` in modified UTF-8.
+/// Returns the length of `s` in modified UTF-8, in bytes.
 pub(crate) fn utf_len(s: &str) -> usize {
     s.chars().map(char_len).sum()
 }
 
-/// The number of bytes of one character in modified UTF-8.
+/// Returns the length of `c` in modified UTF-8, in bytes.
 fn char_len(c: char) -> usize {
     match c {
         '\0' => 2,
@@ -183,9 +184,9 @@ fn char_len(c: char) -> usize {
     }
 }
 
-/// The longest prefix of `s` whose modified UTF-8 has at most `max` bytes.
+/// Returns the longest prefix of `s` that takes at most `max` bytes in modified UTF-8.
 fn longest_prefix(s: &str, max: usize) -> &str {
-    // Modified UTF-8 takes at most twice the bytes of UTF-8, so short texts need no count.
+    // Modified UTF-8 is at most twice as long as UTF-8, so short strings need no counting.
     if s.len() <= max / 2 {
         return s;
     }
@@ -199,8 +200,10 @@ fn longest_prefix(s: &str, max: usize) -> &str {
     s
 }
 
-/// The UTF-16 unit at the start of `b` and how many bytes it takes; `None` if it is malformed. A
-/// plain zero byte is: writers encode NUL in two bytes.
+/// Decodes the UTF-16 code unit at the start of `b` and returns it with its encoded length.
+///
+/// Returns `None` for malformed input. This includes a zero byte, because NUL is encoded in two
+/// bytes.
 fn utf16_unit(b: &[u8]) -> Option<(u16, usize)> {
     let continuation = |i: usize| match b.get(i) {
         Some(c) if c & 0xc0 == 0x80 => Some(u16::from(c & 0x3f)),
@@ -217,9 +220,10 @@ fn utf16_unit(b: &[u8]) -> Option<(u16, usize)> {
     }
 }
 
-/// Modified UTF-8 as a string; surrogates without a partner become U+FFFD.
+/// Decodes modified UTF-8. Unpaired surrogates become U+FFFD.
 pub(crate) fn decode_utf(bytes: &[u8]) -> Option<String> {
-    // Without NULs and surrogates modified UTF-8 is UTF-8 that never needs four bytes.
+    // Fast path: without NULs and surrogates, modified UTF-8 equals UTF-8 with no four-byte
+    // sequences.
     if let Ok(s) = core::str::from_utf8(bytes)
         && s.bytes().all(|b| b != 0 && b < 0xf0)
     {
@@ -239,110 +243,110 @@ pub(crate) fn decode_utf(bytes: &[u8]) -> Option<String> {
 }
 
 impl Reader {
-    /// A compressed 32-bit number.
-    pub fn cint(&mut self, what: &'static str) -> Decoded<i32> {
-        Ok(self.little_endian(4, what)? as i32)
+    /// Reads a compressed 32-bit integer.
+    pub fn cint(&mut self, field: &'static str) -> Decoded<i32> {
+        Ok(self.little_endian(4, field)? as i32)
     }
 
-    /// A compressed 64-bit number.
-    pub fn clong(&mut self, what: &'static str) -> Decoded<i64> {
-        Ok(self.little_endian(8, what)? as i64)
+    /// Reads a compressed 64-bit integer.
+    pub fn clong(&mut self, field: &'static str) -> Decoded<i64> {
+        Ok(self.little_endian(8, field)? as i64)
     }
 
-    /// A length byte of at most `max` and that many bytes, least significant first.
-    fn little_endian(&mut self, max: u8, what: &'static str) -> Decoded<u64> {
-        let n = self.u8(what)?;
+    /// Reads a length byte of at most `max`, then a little-endian integer of that length.
+    fn little_endian(&mut self, max: u8, field: &'static str) -> Decoded<u64> {
+        let n = self.u8(field)?;
         if n > max {
-            return Err(self.error(what, DecodeErrorKind::BadTag(u32::from(n))));
+            return Err(self.error(field, DecodeErrorKind::BadTag(u32::from(n))));
         }
-        self.low_bytes(usize::from(n), what)
+        self.low_bytes(usize::from(n), field)
     }
 
-    fn low_bytes(&mut self, n: usize, what: &'static str) -> Decoded<u64> {
-        Ok(self.take(n, what)?.iter().rfold(0, |v, b| v << 8 | u64::from(*b)))
+    fn low_bytes(&mut self, n: usize, field: &'static str) -> Decoded<u64> {
+        Ok(self.take(n, field)?.iter().rfold(0, |v, b| v << 8 | u64::from(*b)))
     }
 
-    /// A pair of numbers.
-    pub fn lseq(&mut self, what: &'static str) -> Decoded<SeqnoPair> {
-        let lengths = self.u8(what)?;
+    /// Reads a seqno pair.
+    pub fn lseq(&mut self, field: &'static str) -> Decoded<SeqnoPair> {
+        let lengths = self.u8(field)?;
         let (n1, n2) = (usize::from(lengths >> 4), usize::from(lengths & 15));
         if n1 > 8 || n2 > 8 {
-            return Err(self.error(what, DecodeErrorKind::BadTag(u32::from(lengths))));
+            return Err(self.error(field, DecodeErrorKind::BadTag(u32::from(lengths))));
         }
-        let delivered = self.low_bytes(n1, what)? as i64;
-        let received = delivered.wrapping_add(self.low_bytes(n2, what)? as i64);
+        let delivered = self.low_bytes(n1, field)? as i64;
+        let received = delivered.wrapping_add(self.low_bytes(n2, field)? as i64);
         Ok(SeqnoPair { delivered, received })
     }
 
-    /// A text; the null form is an error.
-    pub fn utf(&mut self, what: &'static str) -> Decoded<String> {
-        self.nullable_utf(what)?.ok_or_else(|| self.error(what, DecodeErrorKind::BadValue))
+    /// Reads a modified UTF-8 string. Null is an error.
+    pub fn utf(&mut self, field: &'static str) -> Decoded<String> {
+        self.nullable_utf(field)?.ok_or_else(|| self.error(field, DecodeErrorKind::BadValue))
     }
 
-    /// A text, or null.
-    pub fn nullable_utf(&mut self, what: &'static str) -> Decoded<Option<String>> {
-        let n = self.u16(what)?;
+    /// Reads a modified UTF-8 string, or null.
+    pub fn nullable_utf(&mut self, field: &'static str) -> Decoded<Option<String>> {
+        let n = self.u16(field)?;
         if n == 0xffff {
             return Ok(None);
         }
-        match decode_utf(self.take(usize::from(n), what)?) {
+        match decode_utf(self.take(usize::from(n), field)?) {
             Some(s) => Ok(Some(s)),
-            None => Err(self.error(what, DecodeErrorKind::BadText)),
+            None => Err(self.error(field, DecodeErrorKind::BadText)),
         }
     }
 
-    /// An optional text. As in Java only `01` means present.
-    pub fn str(&mut self, what: &'static str) -> Decoded<Option<String>> {
-        match self.u8(what)? {
-            1 => self.nullable_utf(what),
+    /// Reads an optional string. As in JGroups, only `01` means present.
+    pub fn str(&mut self, field: &'static str) -> Decoded<Option<String>> {
+        match self.u8(field)? {
+            1 => self.nullable_utf(field),
             _ => Ok(None),
         }
     }
 
-    /// A text inside object serialisation.
-    pub fn jstr(&mut self, what: &'static str) -> Decoded<String> {
-        if !self.bool(what)? {
-            return self.utf(what);
+    /// Reads a string in object encoding.
+    pub fn jstr(&mut self, field: &'static str) -> Decoded<String> {
+        if !self.bool(field)? {
+            return self.utf(field);
         }
-        let n = self.i32(what)?;
-        let n = self.count(i64::from(n), 1, what)?;
-        match core::str::from_utf8(self.take(n, what)?) {
+        let n = self.i32(field)?;
+        let n = self.count(i64::from(n), 1, field)?;
+        match core::str::from_utf8(self.take(n, field)?) {
             Ok(s) if s.is_ascii() => Ok(s.into()),
-            _ => Err(self.error(what, DecodeErrorKind::BadText)),
+            _ => Err(self.error(field, DecodeErrorKind::BadText)),
         }
     }
 
-    /// A cluster name, or null.
-    pub fn astr(&mut self, what: &'static str) -> Decoded<Option<Bytes>> {
-        match self.i16(what)? {
+    /// Reads a cluster name, or null.
+    pub fn astr(&mut self, field: &'static str) -> Decoded<Option<Bytes>> {
+        match self.i16(field)? {
             -1 => Ok(None),
-            n if n < 0 => Err(self.error(what, DecodeErrorKind::TooLong(n as u64))),
-            n => self.slice(n as usize, what).map(Some),
+            n if n < 0 => Err(self.error(field, DecodeErrorKind::TooLong(n as u64))),
+            n => self.slice(n as usize, field).map(Some),
         }
     }
 
-    /// Optional bytes. As in Java only `01` means present.
-    pub fn buf(&mut self, what: &'static str) -> Decoded<Option<Bytes>> {
-        match self.u8(what)? {
-            1 => self.counted(what),
+    /// Reads optional bytes. As in JGroups, only `01` means present.
+    pub fn buf(&mut self, field: &'static str) -> Decoded<Option<Bytes>> {
+        match self.u8(field)? {
+            1 => self.counted(field),
             _ => Ok(None),
         }
     }
 
-    /// Bytes behind an i32 count; −1 is null.
-    pub fn counted(&mut self, what: &'static str) -> Decoded<Option<Bytes>> {
-        match self.i32(what)? {
+    /// Reads bytes prefixed with an i32 count (−1 is null).
+    pub fn counted(&mut self, field: &'static str) -> Decoded<Option<Bytes>> {
+        match self.i32(field)? {
             -1 => Ok(None),
             n => {
-                let n = self.count(i64::from(n), 1, what)?;
-                self.slice(n, what).map(Some)
+                let n = self.count(i64::from(n), 1, field)?;
+                self.slice(n, field).map(Some)
             }
         }
     }
 
-    /// An optional value behind a presence byte.
-    pub fn opt<T: crate::Decode>(&mut self, what: &'static str) -> Decoded<Option<T>> {
-        if self.bool(what)? { T::decode(self).map(Some) } else { Ok(None) }
+    /// Reads a presence byte, followed by the value if present.
+    pub fn opt<T: crate::Decode>(&mut self, field: &'static str) -> Decoded<Option<T>> {
+        if self.bool(field)? { T::decode(self).map(Some) } else { Ok(None) }
     }
 }
 
@@ -357,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_surrogate_reads_as_the_replacement_character() {
+    fn lone_surrogate_decodes_as_replacement_character() {
         let mut r = read(&[0, 5, b'a', 0xed, 0xa0, 0xbd, b'b']);
         assert_eq!(r.utf("text").unwrap(), "a\u{fffd}b");
     }
@@ -370,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_beyond_the_format_is_cut_at_a_character() {
+    fn overlong_string_is_truncated_at_char_boundary() {
         let long: String = core::iter::repeat_n('\u{1f600}', 20_000).collect();
         let mut out = Vec::new();
         out.str(Some(&long));
@@ -380,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_than_minimal_number_is_accepted() {
+    fn non_minimal_compressed_int_is_accepted() {
         assert_eq!(read(&[3, 1, 0, 0]).cint("n").unwrap(), 1);
         assert_eq!(
             read(&[5, 1, 0, 0, 0, 0]).cint("n").unwrap_err().kind,
@@ -389,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_out_of_order_survives() {
+    fn descending_seqno_pair_round_trips() {
         let pair = SeqnoPair { delivered: 7, received: 3 };
         let mut out = vec![];
         out.lseq(pair);

@@ -1,148 +1,178 @@
-//! A cursor over a shared buffer. Payloads come out as slices of that buffer, never as copies;
-//! every length is checked against the bytes that remain before anything is allocated.
+//! A decoding cursor over a shared buffer.
+//!
+//! Payloads are returned as slices of the buffer, never as copies. Every length is checked against
+//! the remaining input before anything is allocated.
 
-use crate::error::DecodeError;
-use crate::error::DecodeErrorKind;
+use crate::Context;
+use crate::error::{DecodeError, DecodeErrorKind};
 use bytes::Bytes;
 
-/// How deep messages and objects may nest (composite and batch messages, wrapped objects).
+/// Maximum nesting depth of messages and objects (composite and batch messages, wrapped objects).
 pub const MAX_DEPTH: u8 = 8;
 
-/// How many messages one packet may hold, those within messages included. Each of them is work for
-/// every protocol, and an empty one takes seven bytes: without a limit a single large frame would
-/// keep its receiver busy for seconds. JGroups' own lists have a few thousand at most.
+/// Maximum number of messages in one packet, including nested messages.
+///
+/// Every protocol processes every message, and an empty message takes only seven bytes, so without
+/// a limit one large frame could occupy the receiver for seconds. JGroups sends at most a few
+/// thousand messages per list.
 pub const MAX_MESSAGES: usize = 1 << 16;
 
-/// How many bytes of copies one byte of input justifies. Real lists of messages between members
-/// with long addresses need about 20.
-const COPIES_PER_BYTE: usize = 64;
+/// Copy budget per input byte, in bytes. Real message lists between members with long addresses
+/// need about 20.
+const COPY_BUDGET_PER_BYTE: usize = 64;
 
-/// Reads big-endian fields from a [`Bytes`].
+/// A cursor that reads big-endian fields from a [`Bytes`].
+///
+/// The `field` argument of each method names the field being read, for use in errors.
 #[derive(Clone, Debug)]
 pub struct Reader {
     buf: Bytes,
     pos: usize,
     depth: u8,
-    /// What decoders may still allocate for copies of values that the input names only once.
-    copies_left: usize,
+    /// The remaining copy budget in bytes; see [`Reader::charge`].
+    copy_budget: usize,
     messages_left: usize,
+    context: Context,
 }
 
-/// The result of every decode step.
+/// The result of a decoding step.
 pub type Decoded<T> = Result<T, DecodeError>;
 
 impl Reader {
-    /// A reader at the start of `buf`.
+    /// Creates a reader positioned at the start of `buf`.
     #[must_use]
     pub fn new(buf: Bytes) -> Self {
-        let copies_left = buf.len().saturating_mul(COPIES_PER_BYTE);
-        Self { buf, pos: 0, depth: 0, copies_left, messages_left: MAX_MESSAGES }
+        let copy_budget = buf.len().saturating_mul(COPY_BUDGET_PER_BYTE);
+        Self {
+            buf,
+            pos: 0,
+            depth: 0,
+            copy_budget,
+            messages_left: MAX_MESSAGES,
+            context: Context::default(),
+        }
     }
 
-    /// An error of `kind` at the current position.
+    /// Reads the wire format that `context` selects.
     #[must_use]
-    pub fn error(&self, what: &'static str, kind: DecodeErrorKind) -> DecodeError {
-        DecodeError { what, kind, at: self.pos }
+    pub fn with_context(self, context: Context) -> Self {
+        Self { context, ..self }
     }
 
-    /// Offset of the next byte.
+    /// Returns the settings that select the wire format.
+    #[must_use]
+    pub fn context(&self) -> Context {
+        self.context
+    }
+
+    /// Creates an error of `kind` at the current position.
+    #[must_use]
+    pub fn error(&self, field: &'static str, kind: DecodeErrorKind) -> DecodeError {
+        DecodeError { what: field, kind, at: self.pos }
+    }
+
+    /// Returns the offset of the next byte.
     #[must_use]
     #[inline]
     pub fn position(&self) -> usize {
         self.pos
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     #[must_use]
     #[inline]
     pub fn remaining(&self) -> usize {
         self.buf.len() - self.pos
     }
 
-    /// The next `n` bytes, consumed.
+    /// Consumes the next `n` bytes and returns them borrowed.
     #[inline]
-    pub fn take(&mut self, n: usize, what: &'static str) -> Decoded<&[u8]> {
+    pub fn take(&mut self, n: usize, field: &'static str) -> Decoded<&[u8]> {
         if n > self.remaining() {
-            return Err(self.error(what, DecodeErrorKind::Short));
+            return Err(self.error(field, DecodeErrorKind::Short));
         }
         let start = self.pos;
         self.pos += n;
         Ok(&self.buf[start..self.pos])
     }
 
-    /// The next `n` bytes as a shared slice, consumed.
+    /// Consumes the next `n` bytes and returns them as a shared slice.
     #[inline]
-    pub fn slice(&mut self, n: usize, what: &'static str) -> Decoded<Bytes> {
+    pub fn slice(&mut self, n: usize, field: &'static str) -> Decoded<Bytes> {
         if n > self.remaining() {
-            return Err(self.error(what, DecodeErrorKind::TooLong(n as u64)));
+            return Err(self.error(field, DecodeErrorKind::TooLong(n as u64)));
         }
         let start = self.pos;
         self.pos += n;
         Ok(self.buf.slice(start..self.pos))
     }
 
-    /// Everything that is left, consumed.
+    /// Consumes and returns all remaining bytes.
     pub fn rest(&mut self) -> Bytes {
         let start = self.pos;
         self.pos = self.buf.len();
         self.buf.slice(start..)
     }
 
-    /// A reader confined to the next `n` bytes; they are consumed here.
-    pub fn child(&mut self, n: usize, what: &'static str) -> Decoded<Reader> {
+    /// Consumes the next `n` bytes and returns a reader limited to them.
+    pub fn child(&mut self, n: usize, field: &'static str) -> Decoded<Reader> {
         let depth = self.depth;
-        let mut child = Reader::new(self.slice(n, what)?);
-        child.depth = depth;
+        let mut child = Reader::new(self.slice(n, field)?);
+        (child.depth, child.context) = (depth, self.context);
         Ok(child)
     }
 
-    /// What was read since `start`, an earlier [`position`](Self::position), as a shared slice.
+    /// Returns the bytes read since `start`, an earlier [`position`](Self::position), as a shared
+    /// slice.
     #[must_use]
     pub fn read_since(&self, start: usize) -> Bytes {
         self.buf.slice(start.min(self.pos)..self.pos)
     }
 
-    /// Accounts for `cost` bytes of heap that copy a value which the input holds only once (the
-    /// source of a list, copied into each of its messages). Bounded by the length of the input, so
-    /// that two bytes cannot stand for a copy of a kilobyte any number of times.
+    /// Charges `cost` heap bytes to the copy budget, and fails if the budget is exhausted.
+    ///
+    /// Decoders call this when they copy a value that the input contains only once, such as the
+    /// source of a list, which is copied into each message. The budget is proportional to the input
+    /// length, so two-byte references cannot expand into an unbounded number of kilobyte-sized
+    /// copies.
     #[inline]
-    pub fn charge(&mut self, cost: usize, what: &'static str) -> Decoded<()> {
-        match self.copies_left.checked_sub(cost) {
+    pub fn charge(&mut self, cost: usize, field: &'static str) -> Decoded<()> {
+        match self.copy_budget.checked_sub(cost) {
             Some(left) => {
-                self.copies_left = left;
+                self.copy_budget = left;
                 Ok(())
             }
-            None => Err(self.error(what, DecodeErrorKind::TooLong(cost as u64))),
+            None => Err(self.error(field, DecodeErrorKind::TooLong(cost as u64))),
         }
     }
 
-    /// Accounts for `n` messages of a list; see [`MAX_MESSAGES`].
-    pub fn claim_messages(&mut self, n: usize, what: &'static str) -> Decoded<()> {
+    /// Counts `n` list elements against [`MAX_MESSAGES`], and fails if the limit is exceeded.
+    pub fn claim_messages(&mut self, n: usize, field: &'static str) -> Decoded<()> {
         match self.messages_left.checked_sub(n) {
             Some(left) => {
                 self.messages_left = left;
                 Ok(())
             }
-            None => Err(self.error(what, DecodeErrorKind::TooLong(n as u64))),
+            None => Err(self.error(field, DecodeErrorKind::TooLong(n as u64))),
         }
     }
 
     /// Fails unless every byte was read.
-    pub fn finish(&self, what: &'static str) -> Decoded<()> {
+    pub fn finish(&self, field: &'static str) -> Decoded<()> {
         match self.remaining() {
             0 => Ok(()),
-            n => Err(self.error(what, DecodeErrorKind::Trailing(n))),
+            n => Err(self.error(field, DecodeErrorKind::Trailing(n))),
         }
     }
 
     /// Runs `f` one nesting level deeper; [`MAX_DEPTH`] bounds recursion on hostile input.
     pub fn nested<T>(
         &mut self,
-        what: &'static str,
+        field: &'static str,
         f: impl FnOnce(&mut Self) -> Decoded<T>,
     ) -> Decoded<T> {
         if self.depth >= MAX_DEPTH {
-            return Err(self.error(what, DecodeErrorKind::TooDeep));
+            return Err(self.error(field, DecodeErrorKind::TooDeep));
         }
         self.depth += 1;
         let r = f(self);
@@ -150,63 +180,65 @@ impl Reader {
         r
     }
 
-    /// One byte.
+    /// Reads one byte.
     #[inline]
-    pub fn u8(&mut self, what: &'static str) -> Decoded<u8> {
-        Ok(self.take(1, what)?[0])
+    pub fn u8(&mut self, field: &'static str) -> Decoded<u8> {
+        Ok(self.take(1, field)?[0])
     }
 
-    /// A Java boolean: any non-zero byte is true.
+    /// Reads a Java boolean. Any non-zero byte is true.
     #[inline]
-    pub fn bool(&mut self, what: &'static str) -> Decoded<bool> {
-        Ok(self.u8(what)? != 0)
+    pub fn bool(&mut self, field: &'static str) -> Decoded<bool> {
+        Ok(self.u8(field)? != 0)
     }
 
-    /// Unsigned 16 bits.
+    /// Reads an unsigned 16-bit integer.
     #[inline]
-    pub fn u16(&mut self, what: &'static str) -> Decoded<u16> {
-        let b = self.take(2, what)?;
+    pub fn u16(&mut self, field: &'static str) -> Decoded<u16> {
+        let b = self.take(2, field)?;
         Ok(u16::from_be_bytes([b[0], b[1]]))
     }
 
-    /// Signed 16 bits.
+    /// Reads a signed 16-bit integer.
     #[inline]
-    pub fn i16(&mut self, what: &'static str) -> Decoded<i16> {
-        Ok(self.u16(what)? as i16)
+    pub fn i16(&mut self, field: &'static str) -> Decoded<i16> {
+        Ok(self.u16(field)? as i16)
     }
 
-    /// Unsigned 32 bits.
+    /// Reads an unsigned 32-bit integer.
     #[inline]
-    pub fn u32(&mut self, what: &'static str) -> Decoded<u32> {
-        let b = self.take(4, what)?;
+    pub fn u32(&mut self, field: &'static str) -> Decoded<u32> {
+        let b = self.take(4, field)?;
         Ok(u32::from_be_bytes([b[0], b[1], b[2], b[3]]))
     }
 
-    /// Signed 32 bits.
+    /// Reads a signed 32-bit integer.
     #[inline]
-    pub fn i32(&mut self, what: &'static str) -> Decoded<i32> {
-        Ok(self.u32(what)? as i32)
+    pub fn i32(&mut self, field: &'static str) -> Decoded<i32> {
+        Ok(self.u32(field)? as i32)
     }
 
-    /// Unsigned 64 bits.
+    /// Reads an unsigned 64-bit integer.
     #[inline]
-    pub fn u64(&mut self, what: &'static str) -> Decoded<u64> {
-        let b = self.take(8, what)?;
+    pub fn u64(&mut self, field: &'static str) -> Decoded<u64> {
+        let b = self.take(8, field)?;
         Ok(u64::from_be_bytes([b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7]]))
     }
 
-    /// Signed 64 bits.
+    /// Reads a signed 64-bit integer.
     #[inline]
-    pub fn i64(&mut self, what: &'static str) -> Decoded<i64> {
-        Ok(self.u64(what)? as i64)
+    pub fn i64(&mut self, field: &'static str) -> Decoded<i64> {
+        Ok(self.u64(field)? as i64)
     }
 
-    /// A count of elements that take at least `min_size` bytes each: refused when the bytes that
-    /// remain could not hold them, so a `Vec` of that capacity is justified by the input.
-    pub fn count(&mut self, n: i64, min_size: usize, what: &'static str) -> Decoded<usize> {
+    /// Validates a count of `n` elements that take at least `min_size` bytes each.
+    ///
+    /// Fails if `n` is negative or the remaining input cannot hold that many elements, so the
+    /// result is safe to use as a `Vec` capacity.
+    pub fn count(&mut self, n: i64, min_size: usize, field: &'static str) -> Decoded<usize> {
         let fits = (self.remaining() / min_size.max(1)) as i64;
         if n < 0 || n > fits {
-            return Err(self.error(what, DecodeErrorKind::TooLong(n as u64)));
+            return Err(self.error(field, DecodeErrorKind::TooLong(n as u64)));
         }
         Ok(n as usize)
     }

@@ -1,64 +1,58 @@
-//! Rows: packets of multicasts that differ in payload and number alone, and whose numbers follow each
-//! other. That is what a busy sender fills its packets with, and what costs most per message if each
-//! is built and taken apart by itself. The bytes are those of any other list of messages
-//! ([`crate::Frame`]); whatever is not exactly of this form is no row.
+//! Fast-path codec for message runs: packets of multicasts that have consecutive seqnos and
+//! otherwise differ only in payload.
+//!
+//! A busy sender fills its packets with such messages, and building and parsing each one separately
+//! dominates the per-message cost. The encoding is identical to that of an ordinary message list
+//! ([`crate::Frame`]). A packet is a run only if it has exactly this form.
 
-use crate::Address;
-use crate::Counter;
-use crate::Header;
-use crate::MAX_MESSAGES;
-use crate::ProtId;
-use crate::Reader;
-use crate::Uuid;
-use crate::Version;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
-use crate::header::NakAckHeader;
-use crate::header::class;
+use crate::address_codec::{decode_addr, encode_addr};
+use crate::header::{NakAckHeader, class};
 use crate::primitive::WriteExt;
 use crate::wrapped::Wrapped;
-use crate::wrapped::{self};
+use crate::{
+    Address, Context, Counter, Header, MAX_MESSAGES, ProtId, Reader, Uuid, Writer, wrapped,
+};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// What all messages of a row have in common but their numbers.
+/// The fields shared by all messages of a run, and the first seqno.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunStart {
     /// The sender.
     pub src: Uuid,
-    /// The cluster's name, of the list and of every message.
+    /// The cluster name, in the list and in the transport header of every message.
     pub cluster: Bytes,
-    /// Whose header carries the numbers.
+    /// The protocol whose header carries the seqnos.
     pub prot: ProtId,
-    /// The number of the first message.
+    /// The seqno of the first message.
     pub first: i64,
-    /// Every payload is a [`Wrapped`] multicast, whose header the message has in front of the others.
+    /// Whether every payload is a [`Wrapped`] multicast. If so, each message repeats the wrapped
+    /// SEQUENCER header before its other headers.
     pub wrapped: bool,
 }
 
-/// The packet flags of a list to the group.
-const LIST_TO_GROUP: u8 = 3;
-/// Type id, leading byte, flags, number of headers, protocol and class of the first header, and its
-/// kind.
-const HEAD: usize = 12;
-/// Room for that of a message which is not its payload, if the cluster's name is short.
-const LIKELY: usize = 40;
+/// The packet flags of a multicast list.
+const MULTICAST_LIST: u8 = 3;
+/// Size in bytes of the type id, leading byte, flags, header count, and the protocol id, magic id
+/// and kind of the first header.
+const PREFIX_LEN: usize = 12;
+/// Typical per-message overhead in bytes with a short cluster name. Used for preallocation.
+const TYPICAL_OVERHEAD: usize = 40;
 
-/// The bytes of every message in front of its headers.
-fn before_headers(wrapped: bool) -> [u8; 7] {
+/// Returns the bytes that precede the headers of every message.
+fn message_prefix(wrapped: bool) -> [u8; 7] {
     [0, 0, 0, 0, 0, 0, 2 + u8::from(wrapped)]
 }
 
-/// The bytes of a header in front of its number.
-fn head(prot: ProtId) -> [u8; 5] {
+/// Returns the bytes that precede the seqno in the reliable multicast header.
+fn nakack_prefix(prot: ProtId) -> [u8; 5] {
     let magic = Header::NakAck(NakAckHeader::Msg(0)).magic(prot);
     let ([p0, p1], [m0, m1]) = (prot.0.to_be_bytes(), magic.to_be_bytes());
     [p0, p1, m0, m1, 1]
 }
 
-/// The bytes between number and payload: the transport's header.
-fn middle(cluster: &[u8]) -> Vec<u8> {
+/// Returns the transport header, which lies between the seqno and the payload.
+fn tp_header(cluster: &[u8]) -> Vec<u8> {
     let mut w = Vec::with_capacity(8 + cluster.len());
     w.i16(ProtId::TP.0);
     w.i16(class::TP);
@@ -68,61 +62,64 @@ fn middle(cluster: &[u8]) -> Vec<u8> {
 }
 
 impl RunStart {
-    /// How many bytes of a packet come before the first message.
+    /// Returns the number of bytes that precede the first message in the packet.
     #[must_use]
     pub fn list_start_len(&self) -> usize {
         let mut n = Counter::default();
-        self.encode_list_start(0, &mut n);
+        self.encode_list_start(Context::default(), 0, &mut n);
         n.0
     }
 
-    /// How many bytes a message with this number and payload takes.
+    /// Returns the encoded size in bytes of the message with this seqno and payload.
     #[must_use]
     #[inline]
-    pub fn listed_len(&self, number: i64, payload: &[u8]) -> usize {
-        let mut len = Counter(HEAD + 7 + self.cluster.len() + 4 + payload.len());
-        len.clong(number);
-        self.encode_order(payload, &mut len);
+    pub fn listed_len(&self, seqno: i64, payload: &[u8]) -> usize {
+        let mut len = Counter(PREFIX_LEN + 7 + self.cluster.len() + 4 + payload.len());
+        len.clong(seqno);
+        self.encode_sequencer_header(payload, &mut len);
         len.0
     }
 
-    fn encode_order(&self, payload: &[u8], w: &mut impl Writer) {
+    fn encode_sequencer_header(&self, payload: &[u8], w: &mut impl Writer) {
         if self.wrapped {
             wrapped::write_header(Wrapped::read(payload).map_or(0, |inner| inner.seqno), w);
         }
     }
 
-    fn encode_list_start(&self, count: usize, w: &mut impl Writer) {
-        w.u16(Version::OURS.0);
-        w.u8(LIST_TO_GROUP);
+    fn encode_list_start(&self, context: Context, count: usize, w: &mut impl Writer) {
+        w.u16(context.version.0);
+        w.u8(MULTICAST_LIST);
         encode_addr(None, w);
         encode_addr(Some(&Address::Uuid(self.src)), w);
         w.astr(Some(&self.cluster));
         w.i32(count as i32);
     }
 
-    /// Appends the packet with these payloads.
-    pub fn encode(&self, payloads: &[Bytes], w: &mut impl Writer) {
-        self.encode_list_start(payloads.len(), w);
-        let (head, middle) = (head(self.prot), middle(&self.cluster));
-        let mut number = self.first;
+    /// Appends a packet with one message per payload.
+    pub fn encode(&self, context: Context, payloads: &[Bytes], w: &mut impl Writer) {
+        self.encode_list_start(context, payloads.len(), w);
+        let (nakack_prefix, tp_header) = (nakack_prefix(self.prot), tp_header(&self.cluster));
+        let mut seqno = self.first;
         for payload in payloads {
-            w.put(&before_headers(self.wrapped));
-            self.encode_order(payload, w);
-            w.put(&head);
-            w.clong(number);
-            w.put(&middle);
+            w.put(&message_prefix(self.wrapped));
+            self.encode_sequencer_header(payload, w);
+            w.put(&nakack_prefix);
+            w.clong(seqno);
+            w.put(&tp_header);
             w.i32(payload.len() as i32);
             w.put_shared(payload);
-            number = number.wrapping_add(1);
+            seqno = seqno.wrapping_add(1);
         }
     }
 
-    /// Reads a packet that is a row of non-empty payloads and nothing else. `None`: it is something
-    /// else, perhaps nothing at all; [`crate::Frame::decode`] says what. Payloads are slices of `packet`.
+    /// Decodes a packet that consists of exactly one run with non-empty payloads. The payloads are
+    /// slices of `packet`.
+    ///
+    /// Returns `None` for any other packet, valid or not; use [`crate::Frame::decode`] in that
+    /// case.
     #[must_use]
-    pub fn decode(packet: &Bytes) -> Option<(RunStart, Vec<Bytes>)> {
-        if packet.first_chunk()? != &start_of_list() {
+    pub fn decode(context: Context, packet: &Bytes) -> Option<(RunStart, Vec<Bytes>)> {
+        if packet.first_chunk()? != &packet_prefix(context) {
             return None;
         }
         let mut r = Reader::new(packet.slice(3..));
@@ -134,53 +131,57 @@ impl RunStart {
         let count = usize::try_from(r.i32("message list").ok()?).ok()?;
         let mut at = 3 + r.position();
         let rest = packet.len() - at;
-        if count == 0 || count > MAX_MESSAGES || count > rest / (HEAD + 12) {
+        if count == 0 || count > MAX_MESSAGES || count > rest / (PREFIX_LEN + 12) {
             return None;
         }
-        let wrapped = packet[at..].starts_with(&before_headers(true));
-        let prot = ProtId(i16::from_be_bytes(*order(&packet[at..], wrapped)?.1.first_chunk()?));
-        // Of two headers of one protocol only the first counts.
+        let wrapped = packet[at..].starts_with(&message_prefix(true));
+        let prot = ProtId(i16::from_be_bytes(
+            *strip_message_prefix(&packet[at..], wrapped)?.1.first_chunk()?,
+        ));
+        // Only the first header of a protocol is kept, so `prot` must differ from the other two.
         (prot != ProtId::SEQUENCER && prot != ProtId::TP).then_some(())?;
-        let (head, middle) = (head(prot), middle(&cluster));
-        let mut payloads = Vec::with_capacity(count.min(8 + rest / LIKELY));
+        let (nakack_prefix, tp_header) = (nakack_prefix(prot), tp_header(&cluster));
+        let mut payloads = Vec::with_capacity(count.min(8 + rest / TYPICAL_OVERHEAD));
         let mut first = None;
         for _ in 0..count {
-            let (seqno, m) = order(&packet[at..], wrapped)?;
-            let (number, m) = number(m.strip_prefix(&head)?)?;
-            let expected = first.get_or_insert(number);
-            if number != expected.wrapping_add(payloads.len() as i64) {
+            let (ordered, m) = strip_message_prefix(&packet[at..], wrapped)?;
+            let (seqno, m) = read_clong(m.strip_prefix(&nakack_prefix)?)?;
+            let expected = first.get_or_insert(seqno);
+            if seqno != expected.wrapping_add(payloads.len() as i64) {
                 return None;
             }
-            let m = m.strip_prefix(middle.as_slice())?;
+            let m = m.strip_prefix(tp_header.as_slice())?;
             let (len, m) = m.split_first_chunk()?;
             let len = usize::try_from(i32::from_be_bytes(*len)).ok()?;
-            if len == 0 || len > m.len() || (wrapped && Wrapped::read(&m[..len])?.seqno != seqno) {
+            if len == 0 || len > m.len() || (wrapped && Wrapped::read(&m[..len])?.seqno != ordered)
+            {
                 return None;
             }
-            let begins = packet.len() - m.len();
-            at = begins + len;
-            payloads.push(packet.slice(begins..at));
+            let start = packet.len() - m.len();
+            at = start + len;
+            payloads.push(packet.slice(start..at));
         }
         (at == packet.len()).then_some(())?;
         Some((RunStart { src, cluster, prot, first: first?, wrapped }, payloads))
     }
 }
 
-fn start_of_list() -> [u8; 3] {
-    let [v0, v1] = Version::OURS.0.to_be_bytes();
-    [v0, v1, LIST_TO_GROUP]
+fn packet_prefix(context: Context) -> [u8; 3] {
+    let [v0, v1] = context.version.0.to_be_bytes();
+    [v0, v1, MULTICAST_LIST]
 }
 
-/// The number in SEQUENCER's header, if the message is to have one, and its other headers.
+/// Strips the message prefix and, if `wrapped`, the SEQUENCER header. Returns the seqno of that
+/// header (0 without one) and the remaining bytes.
 #[inline(always)]
-fn order(m: &[u8], wrapped: bool) -> Option<(i64, &[u8])> {
-    let m = m.strip_prefix(&before_headers(wrapped))?;
+fn strip_message_prefix(m: &[u8], wrapped: bool) -> Option<(i64, &[u8])> {
+    let m = m.strip_prefix(&message_prefix(wrapped))?;
     if wrapped { wrapped::read_header(m) } else { Some((0, m)) }
 }
 
-/// A compressed number, and what follows it.
+/// Reads a compressed 64-bit integer and returns it with the remaining bytes.
 #[inline]
-pub(crate) fn number(m: &[u8]) -> Option<(i64, &[u8])> {
+pub(crate) fn read_clong(m: &[u8]) -> Option<(i64, &[u8])> {
     let (n, m) = m.split_first().filter(|(n, _)| **n <= 8)?;
     let (bytes, rest) = m.split_at_checked(usize::from(*n))?;
     let value = match m.first_chunk() {

@@ -1,40 +1,29 @@
-//! Packets as text: a tree for people who look at traffic, and one line for traces. Everything a
-//! peer chose is escaped, so its text cannot steer a terminal.
+//! Text rendering of packets: a multi-line tree for traffic inspection and a one-line form for
+//! traces.
+//!
+//! All peer-controlled text is escaped, so it cannot inject terminal control sequences.
 
-use crate::Address;
-use crate::Body;
-use crate::Decode;
-use crate::Flags;
-use crate::Frame;
-use crate::FrameBody;
-use crate::JoinRsp;
-use crate::Message;
-use crate::PingData;
-use crate::ProtId;
-use crate::Reader;
-use crate::StablePayload;
-use crate::View;
-use crate::ViewDigest;
-use crate::ViewId;
-use crate::header::GmsKind;
-use crate::header::Header;
+use crate::header::{GmsKind, Header};
+use crate::{
+    Address, Body, Decode, Flags, Frame, FrameBody, JoinRsp, Message, PingData, ProtId, Reader,
+    StablePayload, View, ViewDigest, ViewId,
+};
 use alloc::format;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use bytes::Bytes;
+use core::fmt;
 use core::fmt::Write;
-use core::fmt::{self};
 
-/// How many bytes of a payload are shown.
-const EXCERPT: usize = 64;
+/// Maximum number of payload bytes shown.
+const MAX_SHOWN_BYTES: usize = 64;
 
-/// Bytes in one line of a payload.
-const LINE: usize = 16;
+/// Number of bytes per line of a hex dump.
+const BYTES_PER_LINE: usize = 16;
 
-/// How many levels of messages in messages are shown.
+/// Maximum tree depth at which nested messages are shown.
 const MAX_LEVELS: usize = 8;
 
-/// A packet as a tree of several lines.
+/// Renders a packet as a multi-line tree.
 #[must_use]
 pub fn show_frame(frame: &Frame) -> String {
     let mut tree = Tree { out: String::new(), level: 0 };
@@ -42,11 +31,11 @@ pub fn show_frame(frame: &Frame) -> String {
     match &frame.body {
         FrameBody::Single(message) => {
             tree.line(format_args!("packet version={} {to} single", frame.version));
-            tree.deeper(|tree| tree.message(None, message));
+            tree.indented(|tree| tree.message(None, message));
         }
         FrameBody::List { dest, src, cluster, messages } => {
             tree.line(format_args!("packet version={} {to} list", frame.version));
-            tree.deeper(|tree| {
+            tree.indented(|tree| {
                 tree.line(format_args!("dest: {}", Dest(dest.as_ref())));
                 tree.line(format_args!("src: {}", Src(src.as_ref())));
                 match cluster {
@@ -61,7 +50,7 @@ pub fn show_frame(frame: &Frame) -> String {
     tree.out
 }
 
-/// A message as a tree of several lines.
+/// Renders a message as a multi-line tree.
 #[must_use]
 pub fn show_message(message: &Message) -> String {
     let mut tree = Tree { out: String::new(), level: 0 };
@@ -80,7 +69,7 @@ impl Tree {
         let _ = writeln!(self.out, "{:indent$}{text}", "", indent = 2 * self.level);
     }
 
-    fn deeper(&mut self, f: impl FnOnce(&mut Self)) {
+    fn indented(&mut self, f: impl FnOnce(&mut Self)) {
         self.level += 1;
         f(self);
         self.level -= 1;
@@ -96,7 +85,7 @@ impl Tree {
         let index = index.map(|i| format!(" {i}")).unwrap_or_default();
         let kind = message.body.type_name();
         self.line(format_args!("message{index}: {kind} flags={}", FlagNames(message.flags)));
-        self.deeper(|tree| {
+        self.indented(|tree| {
             tree.line(format_args!("dest: {}", Dest(message.dest.as_ref())));
             tree.line(format_args!("src: {}", Src(message.src.as_ref())));
             for (prot, header) in message.headers.iter() {
@@ -125,7 +114,7 @@ impl Tree {
             Body::Composite(messages) | Body::Batch { messages, .. } => {
                 self.line(format_args!("payload: {} messages", messages.len()));
                 if self.level < MAX_LEVELS {
-                    self.deeper(|tree| tree.messages(messages));
+                    self.indented(|tree| tree.messages(messages));
                 }
             }
         }
@@ -133,8 +122,10 @@ impl Tree {
 
     fn bytes(&mut self, bytes: &Bytes) {
         self.line(format_args!("payload: {} bytes", bytes.len()));
-        self.deeper(|tree| {
-            for (i, line) in bytes.chunks(LINE).take(EXCERPT / LINE).enumerate() {
+        self.indented(|tree| {
+            for (i, line) in
+                bytes.chunks(BYTES_PER_LINE).take(MAX_SHOWN_BYTES / BYTES_PER_LINE).enumerate()
+            {
                 let mut hex = String::new();
                 for b in line {
                     let _ = write!(hex, "{b:02x} ");
@@ -143,21 +134,22 @@ impl Tree {
                     .iter()
                     .map(|b| if b.is_ascii_graphic() || *b == b' ' { char::from(*b) } else { '.' })
                     .collect();
-                tree.line(format_args!("{:04x}  {hex:<48} {text}", i * LINE));
+                tree.line(format_args!("{:04x}  {hex:<48} {text}", i * BYTES_PER_LINE));
             }
-            if bytes.len() > EXCERPT {
-                tree.line(format_args!("… {} more", bytes.len() - EXCERPT));
+            if bytes.len() > MAX_SHOWN_BYTES {
+                tree.line(format_args!("… {} more", bytes.len() - MAX_SHOWN_BYTES));
             }
         });
     }
 }
 
-/// What the payload of a protocol's own message says, where this crate knows it.
+/// Decodes and renders the payload of a GMS, STABLE or discovery message. Returns `None` for other
+/// messages and for payloads that fail to decode.
 #[must_use]
 pub fn meaning(message: &Message, bytes: &Bytes) -> Option<String> {
     for (prot, header) in message.headers.iter() {
         match (prot, header) {
-            (ProtId::GMS, Header::Gms(h)) => return gms_meaning(h.kind, bytes.clone()),
+            (ProtId::GMS, Header::Gms(h)) => return describe_gms_payload(h.kind, bytes.clone()),
             (ProtId::STABLE, Header::Stable(_)) => {
                 return StablePayload::from_bytes(bytes.clone()).ok().map(|v| format!("{v:?}"));
             }
@@ -171,7 +163,7 @@ pub fn meaning(message: &Message, bytes: &Bytes) -> Option<String> {
     None
 }
 
-fn gms_meaning(kind: GmsKind, bytes: Bytes) -> Option<String> {
+fn describe_gms_payload(kind: GmsKind, bytes: Bytes) -> Option<String> {
     match kind {
         GmsKind::JoinRsp => JoinRsp::from_bytes(bytes).ok().map(|v| format!("{v:?}")),
         GmsKind::View
@@ -195,7 +187,7 @@ fn gms_meaning(kind: GmsKind, bytes: Bytes) -> Option<String> {
 }
 
 impl Body {
-    /// Type id and JGroups' name of the message classes.
+    /// The type id and JGroups class name of each built-in message type.
     pub const TYPES: &'static [(i64, &'static str)] = &[
         (0, "BytesMessage"),
         (1, "NioMessage"),
@@ -207,7 +199,7 @@ impl Body {
         (7, "BatchMessage"),
     ];
 
-    /// JGroups' name of the message class.
+    /// Returns the JGroups class name of the message type.
     #[must_use]
     pub fn type_name(&self) -> &'static str {
         let known = Self::TYPES.iter().find(|(id, _)| *id == i64::from(self.type_id()));
@@ -253,7 +245,7 @@ impl fmt::Display for FlagNames {
     }
 }
 
-/// One line: `a0000000 → <all> GMS:VIEW NAKACK2:MSG#1 TP:demo [NO_FC] 57 bytes`.
+/// Formats one line: `a0000000 → <all> GMS:VIEW NAKACK2:MSG#1 TP:demo [NO_FC] 57 bytes`.
 impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} → {}", Src(self.src.as_ref()), Dest(self.dest.as_ref()))?;
@@ -270,14 +262,14 @@ impl fmt::Display for Message {
     }
 }
 
-/// `[a0000000|5]`, as Java prints it.
+/// Formats as JGroups does: `[a0000000|5]`.
 impl fmt::Display for ViewId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}|{}]", self.creator, self.id)
     }
 }
 
-/// `[a0000000|5] (2) [a0000000, b0000000]`, as Java prints it.
+/// Formats as JGroups does: `[a0000000|5] (2) [a0000000, b0000000]`.
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}) [", self.id, self.members().len())?;

@@ -1,33 +1,29 @@
-//! What members of this toolkit tell each other in messages of STABLE beyond what JGroups does. The
-//! header is JGroups' own; the payload is a BytesMessage, which JGroups never sends there. Its first
-//! byte says what it is: this is the one place where these numbers are given out. A layout that
-//! changes gets a new number; a number that a receiver does not know is dropped there, and counted.
+//! rgroups extensions carried in STABLE messages.
+//!
+//! The header is the standard JGroups header. The payload is a `BytesMessage`, which JGroups never
+//! sends with that header. The first payload byte identifies the extension, and this module is the
+//! only place that assigns these ids. A changed layout gets a new id. Receivers drop and count
+//! payloads with an unknown id.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::changes::Changes;
-use crate::changes::read_varint;
-use crate::changes::varint;
+use crate::changes::{Changes, read_varint, varint};
 use crate::error::DecodeErrorKind;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// What the first byte of a payload says.
+/// The extension identified by the first byte of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StablePayloadKind {
-    /// 1: about the last messages of members that are gone.
+    /// 1: repair of the tails (last messages) of departed members.
     TailRepair,
-    /// 2: a member's report.
+    /// 2: a member's stability report.
     Report,
-    /// 3: what is stable.
+    /// 3: a stability vector.
     Vector,
     /// 4: the last sequence number that a member used before a merged view.
     MergeBoundary,
 }
 
 impl StablePayloadKind {
-    /// The kind of a payload; `None` if it is empty or its number is not known.
+    /// Returns the kind of a payload, or `None` if the payload is empty or the id is unknown.
     #[must_use]
     pub fn of(payload: &[u8]) -> Option<Self> {
         match payload.first()? {
@@ -39,7 +35,7 @@ impl StablePayloadKind {
         }
     }
 
-    /// The number.
+    /// Returns the id on the wire.
     #[must_use]
     pub const fn to_wire(self) -> u8 {
         match self {
@@ -51,17 +47,17 @@ impl StablePayloadKind {
     }
 }
 
-/// Agreement on what is stable, in the form between members of this toolkit. The view is the one
-/// that the header names.
+/// A compact stability message between rgroups members. It refers to the view named in the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StablePayload {
-    /// What one member has delivered and received, on a stability vector that it names.
+    /// The seqnos that one member has delivered and received, relative to a numbered stability
+    /// vector.
     Report(Changes),
-    /// What all have delivered and anybody has received.
+    /// The seqnos that all members have delivered and that any member has received.
     Vector {
-        /// Its number in the view; the first is 1.
+        /// The number of this vector within the view, starting at 1.
         number: u64,
-        /// The numbers, on an earlier vector or on none.
+        /// The seqnos, in full or relative to an earlier vector.
         changes: Changes,
     },
 }
@@ -69,7 +65,7 @@ pub enum StablePayload {
 /// | bytes | field |
 /// |-------|-------|
 /// | 1 | 2 report, 3 stability vector |
-/// | varint | the vector's number, from 1; only if it is one |
+/// | varint | stability vector only: its number, starting at 1 |
 /// | changes | see [`Changes`] |
 impl Encode for StablePayload {
     fn encode(&self, w: &mut impl Writer) {
@@ -89,19 +85,19 @@ impl Encode for StablePayload {
 
 impl Decode for StablePayload {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        let kind = r.u8("payload of STABLE")?;
+        let kind = r.u8("STABLE payload")?;
         match StablePayloadKind::of(&[kind]) {
             Some(StablePayloadKind::Report) => Ok(StablePayload::Report(Changes::decode(r)?)),
             Some(StablePayloadKind::Vector) => {
-                let number = read_varint(r, "number of a vector")?;
+                let number = read_varint(r, "vector number")?;
                 let changes = Changes::decode(r)?;
                 if changes.base() >= number {
-                    return Err(r.error("base of a vector", DecodeErrorKind::BadValue));
+                    return Err(r.error("vector base", DecodeErrorKind::BadValue));
                 }
                 Ok(StablePayload::Vector { number, changes })
             }
             Some(StablePayloadKind::TailRepair | StablePayloadKind::MergeBoundary) | None => {
-                Err(r.error("payload of STABLE", DecodeErrorKind::BadTag(u32::from(kind))))
+                Err(r.error("STABLE payload", DecodeErrorKind::BadTag(u32::from(kind))))
             }
         }
     }

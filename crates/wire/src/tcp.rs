@@ -1,46 +1,37 @@
-//! TCP streams (WIRE §5.3): the handshake, length-prefixed frames, the mark of a graceful close;
-//! and what the frames of FD_SOCK2's connections hold (§12.1).
+//! TCP framing: the handshake, length-prefixed frames, the graceful close marker, and the content
+//! of FD_SOCK2 frames.
 //!
-//! A [`StreamDecoder`] cuts one direction of a connection into its parts as bytes arrive. It never
-//! allocates more than has arrived, and a frame that lies within one chunk is a slice of it. What
-//! is wrong is an error at the first byte that shows it; the connection is then good for nothing
-//! but closing.
+//! A [`StreamDecoder`] incrementally splits one direction of a connection into items. It never
+//! allocates more than it has received, and returns a frame that lies within one chunk as a slice
+//! of that chunk. Invalid input is reported at the first byte that reveals it, after which the
+//! connection must be closed.
 
-use crate::Address;
-use crate::Body;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Header;
-use crate::IpAddress;
-use crate::Message;
-use crate::ProtId;
-use crate::Reader;
-use crate::Version;
-use crate::Writer;
-use crate::error::DecodeError;
-use crate::error::DecodeErrorKind;
+use crate::error::{DecodeError, DecodeErrorKind};
 use crate::header::FdSock2Header;
+use crate::{
+    Address, Body, Context, Decode, Decoded, Encode, Header, IpAddress, Message, ProtId, Reader,
+    Version, Writer,
+};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// The first bytes of a connection.
 pub const COOKIE: &[u8; 4] = b"bela";
 
-/// In the place of a length: the peer closes the connection on purpose.
+/// A frame length that signals that the peer is closing the connection deliberately.
 pub const GRACEFUL_CLOSE: i32 = -5;
 
-/// Cookie, version, length of the address, and the first byte of the address, which gives its kind.
+/// Length of the handshake prefix: cookie, version, address length, and the first address byte,
+/// which gives the address family.
 const HANDSHAKE_START: usize = 9;
 
-/// What the connecting side sends first; nothing is sent back.
+/// The first message from the connecting side. The accepting side sends no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handshake {
-    /// Its version.
+    /// The version of the connecting side.
     pub version: Version,
-    /// The address of its own *server* socket: its physical address.
+    /// The physical address of the connecting side: the address of its *server* socket.
     pub peer: IpAddress,
 }
 
@@ -63,29 +54,30 @@ impl Encode for Handshake {
 
 impl Decode for Handshake {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "handshake";
-        let have = r.remaining().min(HANDSHAKE_START);
+        const FIELD: &str = "handshake";
+        let available = r.remaining().min(HANDSHAKE_START);
         let mut ahead = r.clone();
-        check_handshake(ahead.take(have, WHAT)?)?;
-        r.take(COOKIE.len(), WHAT)?;
+        check_handshake(r.context(), ahead.take(available, FIELD)?)?;
+        r.take(COOKIE.len(), FIELD)?;
         let version = Version::decode(r)?;
-        let length = usize::from(r.u16(WHAT)?);
-        let mut address = r.child(length, WHAT)?;
+        let length = usize::from(r.u16(FIELD)?);
+        let mut address = r.child(length, FIELD)?;
         let peer = IpAddress::decode(&mut address)?;
-        address.finish(WHAT)?;
+        address.finish(FIELD)?;
         Ok(Handshake { version, peer })
     }
 }
 
-/// Checks as much of a handshake as is there, and says how long it is once that is known.
-fn check_handshake(start: &[u8]) -> Decoded<Option<usize>> {
+/// Validates the received prefix of a handshake. Returns the total handshake length once it is
+/// known.
+fn check_handshake(context: Context, start: &[u8]) -> Decoded<Option<usize>> {
     let fail = |kind, at| Err(DecodeError { what: "handshake", kind, at });
     if let Some(at) = start.iter().zip(COOKIE).position(|(a, b)| a != b) {
         return fail(DecodeErrorKind::BadTag(u32::from(start[at])), at);
     }
     if let Some(&[high, low]) = start.get(4..6) {
         let version = Version(u16::from_be_bytes([high, low]));
-        if !version.compatible() {
+        if !context.accepts(version) {
             return fail(DecodeErrorKind::Version(version.0), 6);
         }
     }
@@ -108,36 +100,37 @@ pub fn encode_frame_length(length: usize, w: &mut impl Writer) {
     w.i32(length as i32);
 }
 
-/// Appends the mark of a graceful close.
+/// Appends the graceful close marker.
 pub fn encode_graceful_close(w: &mut impl Writer) {
     w.i32(GRACEFUL_CLOSE);
 }
 
-/// One part of a stream.
+/// One item decoded from a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamItem {
-    /// Who connected; the first part at the accepting side.
+    /// The handshake of the connecting peer; the first item on the accepting side.
     Handshake(Handshake),
     /// The content of a frame.
     Frame(Bytes),
-    /// The peer closes on purpose. Nothing follows.
+    /// The peer is closing the connection deliberately. No items follow.
     GracefulClose,
 }
 
-/// Cuts one direction of a connection into its parts.
+/// An incremental decoder for one direction of a connection.
 #[derive(Debug)]
 pub struct StreamDecoder {
-    /// Chunks of which nothing or a part was consumed.
+    /// Received chunks that are not yet fully consumed.
     chunks: VecDeque<Bytes>,
-    /// The beginning of a part that spans chunks.
+    /// The received prefix of an item that spans chunks.
     partial: BytesMut,
     state: State,
     max_frame: usize,
-    /// Bytes consumed so far: where an error is.
+    /// The number of bytes consumed so far, used as the offset in errors.
     position: usize,
+    context: Context,
 }
 
-/// What comes next in the stream.
+/// The next element expected in the stream.
 #[derive(Clone, Copy, Debug)]
 enum State {
     Handshake,
@@ -145,20 +138,21 @@ enum State {
     Frame {
         length: usize,
     },
-    /// After a graceful close. What still comes is dropped.
+    /// A graceful close was received. Further input is discarded.
     Closed,
     Failed(DecodeError),
 }
 
 impl StreamDecoder {
-    /// For a connection that was accepted: a handshake comes first. Frames above `max_frame` bytes
-    /// are an error.
+    /// Creates a decoder for an accepted connection, which starts with a handshake. Frames longer
+    /// than `max_frame` bytes are an error.
     #[must_use]
     pub fn acceptor(max_frame: usize) -> Self {
         Self::starting(State::Handshake, max_frame)
     }
 
-    /// For the answers on a connection that was opened: frames from the first byte on.
+    /// Creates a decoder for the inbound direction of an outgoing connection, which has no
+    /// handshake. Frames longer than `max_frame` bytes are an error.
     #[must_use]
     pub fn connector(max_frame: usize) -> Self {
         Self::starting(State::Length, max_frame)
@@ -166,11 +160,17 @@ impl StreamDecoder {
 
     fn starting(state: State, max_frame: usize) -> Self {
         let (chunks, partial) = (VecDeque::new(), BytesMut::new());
-        Self { chunks, partial, state, max_frame, position: 0 }
+        Self { chunks, partial, state, max_frame, position: 0, context: Context::default() }
     }
 
-    /// Adds bytes that arrived. Call [`next_item`](Self::next_item) until it has no more before
-    /// adding the next ones, or they pile up here.
+    /// Accepts the handshakes of the wire format that `context` selects.
+    #[must_use]
+    pub fn with_context(self, context: Context) -> Self {
+        Self { context, ..self }
+    }
+
+    /// Adds received bytes. Call [`next_item`](Self::next_item) until it returns `Ok(None)` before
+    /// pushing more, or the input accumulates in the decoder.
     pub fn push(&mut self, chunk: Bytes) {
         match self.state {
             State::Closed | State::Failed(_) => {}
@@ -182,13 +182,14 @@ impl StreamDecoder {
         }
     }
 
-    /// How many bytes wait here for the rest of their part.
+    /// Returns the number of bytes received but not yet decoded.
     #[must_use]
     pub fn buffered(&self) -> usize {
         self.partial.len() + self.chunks.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// The next part, if all of it has arrived. An error stays: every further call repeats it.
+    /// Returns the next item, or `None` if it is incomplete. After an error, every further call
+    /// returns the same error.
     pub fn next_item(&mut self) -> Decoded<Option<StreamItem>> {
         let item = self.step();
         if let Err(e) = item {
@@ -233,11 +234,11 @@ impl StreamDecoder {
         }
     }
 
-    /// Takes the start of the handshake byte by byte, so that a wrong one is refused at the first
-    /// byte that shows it.
+    /// Reads the handshake prefix byte by byte, so that an invalid handshake is rejected at the
+    /// first wrong byte.
     fn handshake(&mut self) -> Decoded<Option<StreamItem>> {
         let length = loop {
-            if let Some(length) = check_handshake(&self.partial)? {
+            if let Some(length) = check_handshake(self.context, &self.partial)? {
                 break length;
             }
             let seen = self.partial.len();
@@ -247,10 +248,12 @@ impl StreamDecoder {
         };
         let Some(bytes) = self.take(length) else { return Ok(None) };
         self.state = State::Length;
-        Ok(Some(StreamItem::Handshake(Handshake::from_bytes(bytes)?)))
+        let handshake = Handshake::decode(&mut Reader::new(bytes).with_context(self.context))?;
+        Ok(Some(StreamItem::Handshake(handshake)))
     }
 
-    /// The next `n` bytes if they have arrived: a slice of a chunk where they lie within one.
+    /// Consumes the next `n` bytes if they are available, without copying if they lie within one
+    /// chunk.
     fn take(&mut self, n: usize) -> Option<Bytes> {
         let bytes = match self.chunks.front_mut() {
             Some(chunk) if self.partial.is_empty() && chunk.len() >= n => chunk.split_to(n),
@@ -268,8 +271,8 @@ impl StreamDecoder {
         Some(bytes)
     }
 
-    /// Collects the beginning of the stream into `partial` until it has `n` bytes. Room is made for
-    /// bytes that are here, never for a length that a peer merely announced.
+    /// Moves input into `partial` until it holds `n` bytes, and returns whether it does. Memory is
+    /// allocated only for received bytes, never for a length announced by the peer.
     fn fill(&mut self, n: usize) -> bool {
         while self.partial.len() < n {
             let Some(mut chunk) = self.chunks.pop_front() else { return false };
@@ -283,22 +286,22 @@ impl StreamDecoder {
     }
 }
 
-/// The content of a frame on an FD_SOCK2 connection: an EmptyMessage with one header and a source,
-/// written without version and type id.
+/// The content of a frame on an FD_SOCK2 connection: an `EmptyMessage` with a source and one
+/// header, encoded without version and type id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FdSock2Frame {
-    /// Who sends it.
+    /// The sender.
     pub src: Option<Address>,
-    /// What it says.
+    /// The FD_SOCK2 header.
     pub header: FdSock2Header,
 }
 
-/// The type id that every frame of FD_SOCK2 has and none carries.
+/// The implicit type id of every FD_SOCK2 frame.
 const EMPTY_MESSAGE: i16 = 2;
 
 /// | bytes | field |
 /// |-------|-------|
-/// | message | without type id: source, header of FD_SOCK2, no payload |
+/// | message | without type id: source, FD_SOCK2 header, no payload |
 impl Encode for FdSock2Frame {
     fn encode(&self, w: &mut impl Writer) {
         let message = Message { src: self.src.clone(), body: Body::Empty, ..Message::default() };

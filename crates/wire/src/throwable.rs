@@ -1,25 +1,20 @@
-//! Exceptions of Java in Java's own serialisation, which is how JGroups answers a call that failed
-//! (WIRE §30.1). Two things only: writing an exception of a class of the Java library with a text,
-//! and reading class and text of one to show them. Nothing is ever instantiated from what is read.
+//! Exceptions in Java serialisation, which JGroups uses in the response to a failed RPC.
+//!
+//! This module supports only two operations: writing a standard Java exception with a message, and
+//! reading the class name and message of an exception for display. Nothing is instantiated from the
+//! input.
 
 use crate::Reader;
-use crate::java_stream::ARRAY;
-use crate::java_stream::CLASS_DESCRIPTION;
-use crate::java_stream::END;
-use crate::java_stream::FIRST_HANDLE;
-use crate::java_stream::NULL;
-use crate::java_stream::OBJECT;
-use crate::java_stream::REFERENCE;
-use crate::java_stream::SERIALIZABLE;
-use crate::java_stream::STREAM;
-use crate::java_stream::STRING;
-use crate::java_stream::WRITES_ITSELF;
+use crate::java_stream::{
+    ARRAY, CLASS_DESCRIPTION, END, FIRST_HANDLE, HAS_WRITE_METHOD, NULL, OBJECT, REFERENCE,
+    SERIALIZABLE, STREAM, STRING,
+};
 use crate::primitive::WriteExt;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The exceptions that we throw at Java.
+/// The exception classes that rgroups sends to JGroups members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JavaException {
     /// `java.lang.RuntimeException`: the handler failed.
@@ -28,20 +23,21 @@ pub enum JavaException {
     NoSuchMethod,
 }
 
-/// What can be said of a Java exception without Java.
+/// The parts of a serialised Java exception that can be decoded without a JVM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ThrownByJava {
-    /// The class.
+pub struct JavaThrowable {
+    /// The class name.
     pub class: String,
-    /// The text, if it has one and it is where Java usually has it.
+    /// The detail message, if present at its usual position in the stream.
     pub message: Option<String>,
 }
 
-/// How many classes an exception may inherit from, and fields each may have.
-const MOST_CLASSES: usize = 16;
-const MOST_FIELDS: usize = 64;
+/// Limits on the depth of an exception's class hierarchy and on the number of fields per class.
+const MAX_CLASSES: usize = 16;
+const MAX_FIELDS: usize = 64;
 
-/// The classes of `exception`, most derived first, without Throwable: name and serial version.
+/// Returns the name and serial version UID of each class of `exception`, most derived first,
+/// excluding `Throwable`.
 fn classes(exception: JavaException) -> &'static [(&'static str, u64)] {
     const EXCEPTION: (&str, u64) = ("java.lang.Exception", 0xd0fd_1f3e_1a3b_1cc4);
     match exception {
@@ -56,7 +52,7 @@ fn classes(exception: JavaException) -> &'static [(&'static str, u64)] {
     }
 }
 
-/// An exception with this text, without cause and stack, as a Java serialisation stream.
+/// Encodes an exception with `message`, no cause and no stack trace as a Java serialisation stream.
 #[must_use]
 pub fn write(exception: JavaException, message: &str) -> Bytes {
     let classes = classes(exception);
@@ -73,13 +69,13 @@ pub fn write(exception: JavaException, message: &str) -> Bytes {
         (b'[', "stackTrace", "[Ljava/lang/StackTraceElement;"),
         (b'L', "suppressedExceptions", "Ljava/util/List;"),
     ];
-    class(&mut out, "java.lang.Throwable", 0xd5c6_3527_3977_b8cb, WRITES_ITSELF, &fields);
+    class(&mut out, "java.lang.Throwable", 0xd5c6_3527_3977_b8cb, HAS_WRITE_METHOD, &fields);
     out.extend_from_slice(&[END, NULL]);
-    // The cause of an exception without one is itself: the object after all classes and the types
-    // of their fields.
-    let itself = FIRST_HANDLE + classes.len() as u32 + 1 + fields.len() as u32;
+    // Java represents "no cause" as a reference to the exception itself. Its handle follows those
+    // of all class descriptors and field type names.
+    let self_handle = FIRST_HANDLE + classes.len() as u32 + 1 + fields.len() as u32;
     out.push(REFERENCE);
-    out.extend_from_slice(&itself.to_be_bytes());
+    out.extend_from_slice(&self_handle.to_be_bytes());
     out.push(STRING);
     out.utf(message);
     out.push(ARRAY);
@@ -93,25 +89,25 @@ pub fn write(exception: JavaException, message: &str) -> Bytes {
     Bytes::from(out)
 }
 
-/// A class description up to its annotations.
+/// Writes a class descriptor up to, but excluding, its annotations.
 fn class(out: &mut Vec<u8>, name: &str, version: u64, flags: u8, fields: &[(u8, &str, &str)]) {
     out.push(CLASS_DESCRIPTION);
     out.utf(name);
     out.extend_from_slice(&version.to_be_bytes());
     out.push(flags);
     out.extend_from_slice(&(fields.len() as u16).to_be_bytes());
-    for (code, name, of) in fields {
+    for (code, name, type_name) in fields {
         out.push(*code);
         out.utf(name);
         out.push(STRING);
-        out.utf(of);
+        out.utf(type_name);
     }
 }
 
-/// Class and text of the exception in a Java serialisation stream; `None` if it does not begin like
-/// an object.
+/// Reads the class name and message of the exception in a Java serialisation stream. Returns `None`
+/// if the stream does not start with an object.
 #[must_use]
-pub fn read(stream: &Bytes) -> Option<ThrownByJava> {
+pub fn read(stream: &Bytes) -> Option<JavaThrowable> {
     let mut r = Reader::new(stream.clone());
     if r.take(STREAM.len(), "stream").ok()? != STREAM || r.u8("object").ok()? != OBJECT {
         return None;
@@ -120,18 +116,18 @@ pub fn read(stream: &Bytes) -> Option<ThrownByJava> {
         return None;
     }
     let class = r.utf("class").ok()?;
-    let message = skip_classes(&mut r).and_then(|()| text(&mut r));
-    Some(ThrownByJava { class, message })
+    let message = skip_classes(&mut r).and_then(|()| read_message(&mut r));
+    Some(JavaThrowable { class, message })
 }
 
-/// Goes on behind the name of the first class, to the values of the fields. Those of the topmost
-/// class come first, which is Throwable.
+/// Skips from the end of the first class name to the field values. These start with the fields of
+/// the topmost class, `Throwable`.
 fn skip_classes(r: &mut Reader) -> Option<()> {
-    for _ in 0..MOST_CLASSES {
+    for _ in 0..MAX_CLASSES {
         r.u64("serial version").ok()?;
         r.u8("class flags").ok()?;
         let fields = usize::from(r.u16("fields").ok()?);
-        if fields > MOST_FIELDS {
+        if fields > MAX_FIELDS {
             return None;
         }
         for _ in 0..fields {
@@ -157,9 +153,9 @@ fn skip_classes(r: &mut Reader) -> Option<()> {
     None
 }
 
-/// The text of the exception, which stands behind its cause. An exception with a cause has its text
-/// somewhere further on, where it is not looked for.
-fn text(r: &mut Reader) -> Option<String> {
+/// Reads the detail message, which follows the cause. Returns `None` if the exception has a cause,
+/// because the message then lies after the whole nested object.
+fn read_message(r: &mut Reader) -> Option<String> {
     match r.u8("cause").ok()? {
         NULL => {}
         REFERENCE => drop(r.u32("cause").ok()?),
@@ -176,7 +172,7 @@ mod tests {
     use super::*;
     use alloc::string::ToString;
 
-    /// What Java 17 writes for `new RuntimeException("MSG")` without a stack.
+    /// The bytes that Java 17 writes for `new RuntimeException("MSG")` without a stack trace.
     const RUNTIME: &str = "aced00057372001a6a6176612e6c616e672e52756e74696d65457863657074696f6e9e5f0\
         6470a3483e5020000787200136a6176612e6c616e672e457863657074696f6ed0fd1f3e1a3b1cc40200007872001\
         36a6176612e6c616e672e5468726f7761626c65d5c635273977b8cb0300044c000563617573657400154c6a61766\
@@ -193,20 +189,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_java_writes() {
+    fn exception_encoding_matches_java() {
         assert_eq!(write(JavaException::Runtime, "MSG"), bytes(RUNTIME));
     }
 
     #[test]
-    fn class_and_text_are_read() {
+    fn class_and_message_are_decoded() {
         let thrown = read(&write(JavaException::NoSuchMethod, "no such handler: f"));
         let class = "java.lang.NoSuchMethodException".to_string();
         let message = Some("no such handler: f".to_string());
-        assert_eq!(thrown, Some(ThrownByJava { class, message }));
+        assert_eq!(thrown, Some(JavaThrowable { class, message }));
     }
 
     #[test]
-    fn every_prefix_of_an_exception_is_read_without_harm() {
+    fn truncated_exception_does_not_panic() {
         let whole = bytes(RUNTIME);
         let texts = (0..whole.len()).filter_map(|n| read(&whole.slice(..n))?.message);
         assert!(texts.count() > 0);

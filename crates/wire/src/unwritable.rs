@@ -1,51 +1,48 @@
-//! What can be put into a message and has no place in the format. Encoders cannot fail, so whoever takes
-//! something of an application asks here first.
+//! Validation of values that can be placed in a message but cannot be represented on the wire.
+//!
+//! Encoders are infallible, so code that accepts values from the application must run these checks
+//! first.
 
-use crate::Body;
-use crate::MAX_MESSAGES;
-use crate::Method;
-use crate::MethodCall;
-use crate::Object;
-use crate::Value;
 use crate::message_codec::FIRST_USER_TYPE;
-use crate::primitive::MAX_UTF;
-use crate::primitive::utf_len;
+use crate::primitive::{MAX_UTF, utf_len};
 use crate::reader::MAX_DEPTH;
+use crate::{Body, MAX_MESSAGES, Method, MethodCall, Object, Value};
 use core::fmt;
 
-/// The list of a packet takes a level, and so does an object.
-const MOST_LEVELS: u8 = MAX_DEPTH - 2;
+/// Maximum nesting depth of messages. The packet's message list and an object each use one more
+/// level.
+const MAX_LEVELS: u8 = MAX_DEPTH - 2;
 
-/// Why something would not be read as it was written.
+/// The reason why a value would not decode to the value that was encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unwritable {
-    /// A name, or a text that is not ASCII, of so many bytes.
-    LongText(usize),
-    /// This is no type for users.
+    /// A method name or non-ASCII string is too long. Holds the encoded length in bytes.
+    StringTooLong(usize),
+    /// A user-defined message uses a reserved type id.
     ReservedType(i16),
-    /// A user's type among parts: nothing would say where it ends.
-    CustomPart,
-    /// Parts in parts, too often.
+    /// A user-defined message is nested in another message, where its end cannot be determined.
+    NestedCustomType,
+    /// Messages are nested too deeply.
     TooDeep,
-    /// Too many parts, on all levels together.
-    TooManyParts,
-    /// Too many arguments.
+    /// There are too many nested messages, counted over all levels.
+    TooManyMessages,
+    /// A method call has more than 255 arguments or parameter types.
     TooManyArguments,
 }
 
 impl fmt::Display for Unwritable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::LongText(n) => write!(
+            Self::StringTooLong(n) => write!(
                 f,
-                "a text of {n} bytes; names and texts that are not ASCII have at most {MAX_UTF}"
+                "a string of {n} bytes; names and non-ASCII strings are limited to {MAX_UTF} bytes"
             ),
             Self::ReservedType(id) => {
-                write!(f, "type {id}; custom types begin at {FIRST_USER_TYPE}")
+                write!(f, "reserved message type {id}; custom types start at {FIRST_USER_TYPE}")
             }
-            Self::CustomPart => f.write_str("a custom type as a part of another message"),
-            Self::TooDeep => write!(f, "more than {MOST_LEVELS} levels of parts"),
-            Self::TooManyParts => write!(f, "more than {MAX_MESSAGES} parts"),
+            Self::NestedCustomType => f.write_str("a custom type nested in another message"),
+            Self::TooDeep => write!(f, "more than {MAX_LEVELS} levels of nested messages"),
+            Self::TooManyMessages => write!(f, "more than {MAX_MESSAGES} nested messages"),
             Self::TooManyArguments => f.write_str("more than 255 arguments"),
         }
     }
@@ -53,14 +50,14 @@ impl fmt::Display for Unwritable {
 
 impl core::error::Error for Unwritable {}
 
-/// Whether the name of a method can be written.
+/// Checks that a method name is short enough to be encoded.
 pub fn check_name(name: &str) -> Result<(), Unwritable> {
     let length = utf_len(name);
-    if length > MAX_UTF { Err(Unwritable::LongText(length)) } else { Ok(()) }
+    if length > MAX_UTF { Err(Unwritable::StringTooLong(length)) } else { Ok(()) }
 }
 
 impl Value {
-    /// Whether it can be written.
+    /// Checks that the value can be encoded.
     pub fn check(&self) -> Result<(), Unwritable> {
         match self {
             Value::Str(text) if !text.is_ascii() => check_name(text),
@@ -70,7 +67,7 @@ impl Value {
 }
 
 impl MethodCall {
-    /// Whether it can be written.
+    /// Checks that the call can be encoded.
     pub fn check(&self) -> Result<(), Unwritable> {
         if !self.fits() {
             return Err(Unwritable::TooManyArguments);
@@ -83,30 +80,35 @@ impl MethodCall {
 }
 
 impl Body {
-    /// Whether it can be written, as the only message of a packet if it [travels alone](Self::travels_alone).
+    /// Checks that the body can be encoded. A body for which [`needs_own_packet`](Self::needs_own_packet)
+    /// is true is assumed to be the only message in its packet.
     pub fn check(&self) -> Result<(), Unwritable> {
-        match self.parts(0)? > MAX_MESSAGES {
-            true => Err(Unwritable::TooManyParts),
+        match self.count_nested(0)? > MAX_MESSAGES {
+            true => Err(Unwritable::TooManyMessages),
             false => Ok(()),
         }
     }
 
-    /// A user's type ends with its packet, and parts count as messages of theirs.
+    /// Returns whether a message with this body must be sent in a packet of its own.
+    ///
+    /// A user-defined payload extends to the end of the packet, and nested messages count towards
+    /// the packet's message limit.
     #[must_use]
-    pub fn travels_alone(&self) -> bool {
+    pub fn needs_own_packet(&self) -> bool {
         matches!(self, Body::User(..) | Body::Composite(_) | Body::Batch { .. })
     }
 
-    /// How many it has, if it stands on this level.
-    fn parts(&self, level: u8) -> Result<usize, Unwritable> {
+    /// Validates a body at nesting depth `level` and returns the total number of messages nested in
+    /// it.
+    fn count_nested(&self, level: u8) -> Result<usize, Unwritable> {
         match self {
             Body::User(id, _) if *id < FIRST_USER_TYPE => Err(Unwritable::ReservedType(*id)),
-            Body::User(..) if level > 0 => Err(Unwritable::CustomPart),
-            Body::Composite(_) | Body::Batch { .. } if level == MOST_LEVELS => {
+            Body::User(..) if level > 0 => Err(Unwritable::NestedCustomType),
+            Body::Composite(_) | Body::Batch { .. } if level == MAX_LEVELS => {
                 Err(Unwritable::TooDeep)
             }
             Body::Composite(messages) | Body::Batch { messages, .. } => {
-                messages.iter().map(|m| Ok(1 + m.body.parts(level + 1)?)).sum()
+                messages.iter().map(|m| Ok(1 + m.body.count_nested(level + 1)?)).sum()
             }
             Body::Object(Some(object)) => match &**object {
                 Object::Primitive(value) => value.check().map(|()| 0),

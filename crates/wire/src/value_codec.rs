@@ -1,5 +1,7 @@
-//! How values travel (WIRE §9.1, §9.2): one tag byte, then a body that differs between an object
-//! *buffer* (a payload of its own) and an object *stream* (one of several values).
+//! Encoding of values: a tag byte followed by a body.
+//!
+//! The body differs between an object *buffer* (the value is the whole payload) and an object
+//! *stream* (the value is one of several).
 //!
 //! | tag | type | in a buffer | in a stream |
 //! |-----|------|-------------|-------------|
@@ -13,27 +15,24 @@
 //! | 13, 14 | long | clong | i64 |
 //! | 15, 16 | short | i16 | i16 |
 //! | 17 | String | jstr | jstr |
-//! | 18 | byte[] | the rest | i32 length, bytes |
-//! | 19 | Class | the tag of that type | the same |
+//! | 18 | byte[] | remaining bytes | i32 length, bytes |
+//! | 19 | Class | tag of the type | tag of the type |
 //! | 50 | Streamable | gen | gen |
-//! | 51 | Serializable | the rest, opaque | the rest, opaque |
+//! | 51 | Serializable | remaining bytes, opaque | remaining bytes, opaque |
 //!
-//! Matches `Util.objectToBuffer` and `Util.objectToStream`. The tags of primitive types are read
-//! as those of their boxed types, which is what Java writes.
+//! Matches `Util.objectToBuffer` and `Util.objectToStream`. JGroups writes the tags of the boxed
+//! types; the decoder treats the tags of the primitive types as equivalent.
 
-use crate::Decoded;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
-use crate::object::Object;
-use crate::object::Value;
+use crate::object::{Object, Value};
 use crate::primitive::WriteExt;
+use crate::{Decoded, Reader, Writer};
 use bytes::Bytes;
 
 const STREAMABLE: u8 = 50;
 const JAVA: u8 = 51;
 
-/// Which of the two forms a value has.
+/// The encoding of a value: object buffer or object stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Buffer,
@@ -51,7 +50,7 @@ impl Value {
         self.encode_as(Form::Stream, w);
     }
 
-    /// Reads an object buffer, which ends with `bytes`.
+    /// Reads an object buffer that occupies all of `bytes`.
     pub fn decode_buffer(bytes: Bytes) -> Decoded<Self> {
         let mut r = Reader::new(bytes);
         let v = Self::decode_as(Form::Buffer, &mut r)?;
@@ -59,13 +58,13 @@ impl Value {
         Ok(v)
     }
 
-    /// Reads one value of an object stream. Only a parser of Java's serialisation could find the
-    /// end of a [`Value::Java`] here: it takes everything that is left in `r`.
+    /// Reads one value from an object stream. A [`Value::Java`] consumes the rest of `r`, because
+    /// finding its end would require a full Java serialisation parser.
     pub fn decode_stream(r: &mut Reader) -> Decoded<Self> {
         Self::decode_as(Form::Stream, r)
     }
 
-    /// The tag, as [`Value::Class`] names this type.
+    /// Returns the tag of the value's type, as used in [`Value::Class`].
     #[must_use]
     pub fn tag(&self) -> u8 {
         match self {
@@ -88,7 +87,7 @@ impl Value {
 
     fn encode_as(&self, form: Form, w: &mut impl Writer) {
         match (self, form) {
-            // The one type that Java writes with different tags in the two forms.
+            // Boolean is the only type for which JGroups writes different tags in the two forms.
             (Value::Bool(_), Form::Buffer) => w.u8(1),
             _ => w.u8(self.tag()),
         }
@@ -114,27 +113,27 @@ impl Value {
     }
 
     fn decode_as(form: Form, r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "object";
+        const FIELD: &str = "object";
         Ok(match (r.u8("object tag")?, form) {
             (0, _) => Value::Null,
-            (1 | 2, _) => Value::Bool(r.bool(WHAT)?),
-            (3 | 4, _) => Value::Byte(r.u8(WHAT)? as i8),
-            (5 | 6, _) => Value::Char(r.u16(WHAT)?),
-            (7 | 8, _) => Value::Double(r.u64(WHAT)?),
-            (9 | 10, _) => Value::Float(r.u32(WHAT)?),
-            (11 | 12, Form::Buffer) => Value::Int(r.cint(WHAT)?),
-            (11 | 12, Form::Stream) => Value::Int(r.i32(WHAT)?),
-            (13 | 14, Form::Buffer) => Value::Long(r.clong(WHAT)?),
-            (13 | 14, Form::Stream) => Value::Long(r.i64(WHAT)?),
-            (15 | 16, _) => Value::Short(r.i16(WHAT)?),
-            (17, _) => Value::Str(r.jstr(WHAT)?),
+            (1 | 2, _) => Value::Bool(r.bool(FIELD)?),
+            (3 | 4, _) => Value::Byte(r.u8(FIELD)? as i8),
+            (5 | 6, _) => Value::Char(r.u16(FIELD)?),
+            (7 | 8, _) => Value::Double(r.u64(FIELD)?),
+            (9 | 10, _) => Value::Float(r.u32(FIELD)?),
+            (11 | 12, Form::Buffer) => Value::Int(r.cint(FIELD)?),
+            (11 | 12, Form::Stream) => Value::Int(r.i32(FIELD)?),
+            (13 | 14, Form::Buffer) => Value::Long(r.clong(FIELD)?),
+            (13 | 14, Form::Stream) => Value::Long(r.i64(FIELD)?),
+            (15 | 16, _) => Value::Short(r.i16(FIELD)?),
+            (17, _) => Value::Str(r.jstr(FIELD)?),
             (18, Form::Buffer) => Value::Bytes(r.rest()),
             (18, Form::Stream) => Value::Bytes(
-                r.counted(WHAT)?.ok_or_else(|| r.error(WHAT, DecodeErrorKind::BadValue))?,
+                r.counted(FIELD)?.ok_or_else(|| r.error(FIELD, DecodeErrorKind::BadValue))?,
             ),
             (19, _) => Value::Class(r.u8("class tag")?),
-            // A buffer ends with the object, whatever its class; in a stream the class must be
-            // known to find the end.
+            // In a buffer the object extends to the end, regardless of its class. In a stream the
+            // class must be known to find the end.
             (STREAMABLE, Form::Buffer) => Value::Streamable(r.rest()),
             (STREAMABLE, Form::Stream) => {
                 let start = r.position();

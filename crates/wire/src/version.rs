@@ -1,43 +1,40 @@
-//! The version in front of every packet (WIRE §4).
+//! The JGroups version that starts every packet.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// A JGroups version: major 5 bits, minor 5 bits, micro 6 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u16);
 
 impl Version {
-    /// What we present ourselves as.
-    pub const OURS: Version = Version::new(5, 5, 6);
+    /// The JGroups version that rgroups advertises.
+    pub const CURRENT: Version = Version::new(5, 5, 6);
 
-    /// A version from its parts.
+    /// Creates a version from its components.
     #[must_use]
     pub const fn new(major: u16, minor: u16, micro: u16) -> Self {
         Version((major & 31) << 11 | (minor & 31) << 6 | micro & 63)
     }
-    /// Major part.
+    /// Returns the major version.
     #[must_use]
     pub const fn major(self) -> u16 {
         self.0 >> 11
     }
-    /// Minor part.
+    /// Returns the minor version.
     #[must_use]
     pub const fn minor(self) -> u16 {
         (self.0 >> 6) & 31
     }
-    /// Micro part.
+    /// Returns the micro version.
     #[must_use]
     pub const fn micro(self) -> u16 {
         self.0 & 63
     }
-    /// Packets are understood when major and minor are ours; micro is ignored.
+    /// Returns whether the major and minor versions equal those of [`Version::CURRENT`]. The micro
+    /// version is ignored.
     #[must_use]
     pub const fn compatible(self) -> bool {
-        self.major() == Self::OURS.major() && self.minor() == Self::OURS.minor()
+        self.major() == Self::CURRENT.major() && self.minor() == Self::CURRENT.minor()
     }
 }
 

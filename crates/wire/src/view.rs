@@ -1,45 +1,39 @@
-//! Views: who is in the group, in which order (WIRE §8.1–8.4, 8.6).
+//! Views (ordered membership lists), view ids, delta views and merge ids.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addrs;
-use crate::address_codec::encode_addrs;
+use crate::address_codec::{decode_addrs, encode_addrs};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec::Vec;
 
-/// The name of a view: a number that grows, and who created it.
+/// The identifier of a view: its creator and an increasing counter (JGroups `ViewId`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ViewId {
     /// The coordinator that created the view.
     pub creator: Address,
-    /// Counter; a later view of the same member has a higher one.
+    /// The counter. Each view that a member installs has a higher counter than the previous one.
     pub id: i64,
 }
 
-/// A view. `subgroups` is `Some` for a MergeView.
+/// A JGroups `View`, or a `MergeView` if `subgroups` is `Some`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// The id.
+    /// The view id.
     pub id: ViewId,
-    /// Members; the first one is the coordinator. `None` is Java's null list.
+    /// The members, starting with the coordinator. `None` is Java's null list.
     pub members: Option<Vec<Address>>,
     /// The views that were merged, when this is a MergeView.
     pub subgroups: Option<Vec<View>>,
 }
 
 impl View {
-    /// The members as a slice.
+    /// Returns the members. A null list yields an empty slice.
     #[must_use]
     pub fn members(&self) -> &[Address] {
         self.members.as_deref().unwrap_or_default()
     }
 
-    /// Whether this is a MergeView.
+    /// Returns whether this is a MergeView.
     #[must_use]
     pub fn is_merge(&self) -> bool {
         self.subgroups.is_some()
@@ -132,25 +126,25 @@ impl View {
 
 const SUBGROUPS: &str = "subgroups";
 
-/// The difference between two views.
+/// The difference between two views (JGroups `DeltaView`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeltaView {
-    /// The id of the view that results.
+    /// The id of the resulting view.
     pub id: ViewId,
-    /// The id of the view it applies to.
+    /// The id of the view to which the difference applies.
     pub reference: ViewId,
-    /// Who is gone.
+    /// The members that left.
     pub left: Vec<Address>,
-    /// Who is new, in order.
+    /// The members that joined, in view order.
     pub joined: Vec<Address>,
 }
 
-/// The name of one merge.
+/// The identifier of a merge (JGroups `MergeId`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MergeId {
     /// The merge leader.
     pub initiator: Address,
-    /// Its counter.
+    /// The merge leader's counter.
     pub id: i32,
 }
 
@@ -171,8 +165,8 @@ impl Decode for ViewId {
     }
 }
 
-/// A plain view, or a MergeView if there are subgroups. Nothing in the bytes says which: the
-/// container does.
+/// Writes a plain view, or a MergeView if there are subgroups. The encoding does not distinguish
+/// the two; the container must.
 impl Encode for View {
     fn encode(&self, w: &mut impl Writer) {
         self.encode_plain(w);
@@ -193,9 +187,9 @@ impl Decode for View {
 /// | bytes | field |
 /// |-------|-------|
 /// | viewid | the new view |
-/// | viewid | the view it applies to |
-/// | addrs | who left |
-/// | addrs | who joined |
+/// | viewid | the reference view |
+/// | addrs | members that left |
+/// | addrs | members that joined |
 impl Encode for DeltaView {
     fn encode(&self, w: &mut impl Writer) {
         self.id.encode(w);

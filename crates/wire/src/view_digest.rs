@@ -1,15 +1,9 @@
-//! A view and a digest, each optional (WIRE §17.3): the payload of most GMS messages.
+//! The payload of most GMS messages: an optional view and an optional digest.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::digest::Digest;
-use crate::digest::RefDigest;
+use crate::digest::{Digest, RefDigest};
 use crate::error::DecodeErrorKind;
-use crate::view::DeltaView;
-use crate::view::View;
+use crate::view::{DeltaView, View};
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
 /// A view, a digest, or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,56 +14,56 @@ pub struct ViewDigest {
     pub digest: Option<DigestKind>,
 }
 
-/// A view, or what changed since the last one.
+/// A full view or a delta view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ViewKind {
-    /// All of it; a MergeView if it has subgroups.
+    /// A full view, which is a MergeView if it has subgroups.
     Full(View),
-    /// The difference.
+    /// The difference from the previous view.
     Delta(DeltaView),
 }
 
-/// A digest with or without its members.
+/// A digest with or without member addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DigestKind {
-    /// It names its members.
+    /// A digest that includes the member addresses.
     Full(Digest),
-    /// Its members are those of the view beside it, in that order.
+    /// A digest whose pairs follow the member order of the accompanying view.
     Reference(RefDigest),
 }
 
 impl ViewDigest {
-    /// A view alone.
+    /// Creates a payload with only a view.
     #[must_use]
     pub fn view(view: View) -> Self {
         Self { view: Some(ViewKind::Full(view)), digest: None }
     }
 
-    /// A delta view alone.
+    /// Creates a payload with only a delta view.
     #[must_use]
     pub fn delta(delta: DeltaView) -> Self {
         Self { view: Some(ViewKind::Delta(delta)), digest: None }
     }
 
-    /// A digest alone.
+    /// Creates a payload with only a digest.
     #[must_use]
     pub fn digest(digest: Digest) -> Self {
         Self { view: None, digest: Some(DigestKind::Full(digest)) }
     }
 
-    /// A view with a digest that names its members, and can be read without the view.
+    /// Creates a payload with a view and a full digest, which can be interpreted without the view.
     #[must_use]
     pub fn view_and_full(view: View, digest: Digest) -> Self {
         Self { view: Some(ViewKind::Full(view)), digest: Some(DigestKind::Full(digest)) }
     }
 
-    /// A view with a digest of its members, in its order, which does not name them again.
+    /// Creates a payload with a view and a digest that refers to the view's members by position.
     #[must_use]
     pub fn view_and_reference(view: View, digest: RefDigest) -> Self {
         Self { view: Some(ViewKind::Full(view)), digest: Some(DigestKind::Reference(digest)) }
     }
 
-    /// The digest with its members, whichever way it travelled.
+    /// Returns the digest with its member addresses, resolving a reference digest against the view.
     #[must_use]
     pub fn resolved_digest(&self) -> Option<Digest> {
         match (self.digest.as_ref()?, &self.view) {
@@ -103,7 +97,7 @@ impl Encode for ViewDigest {
             Some(ViewKind::Full(_)) => VIEW,
             Some(ViewKind::Delta(_)) => VIEW | DELTA_VIEW,
         };
-        // Java sets the flag for members also where there is no digest at all.
+        // JGroups sets this flag even if there is no digest.
         let digest = match &self.digest {
             None => DIGEST_HAS_MEMBERS,
             Some(DigestKind::Full(_)) => DIGEST | DIGEST_HAS_MEMBERS,

@@ -1,25 +1,21 @@
-//! A multicast of nothing but bytes as SEQUENCER carries it in the payload of another message (WIRE §22.1),
-//! read and written without building a [`crate::Message`]. The bytes are those of that message.
+//! Fast-path codec for a plain byte multicast that SEQUENCER wraps in the payload of another
+//! message.
+//!
+//! The encoding is identical to that of the equivalent [`crate::Message`], but no `Message` is
+//! built.
 //!
 //! | bytes | field |
 //! |-------|-------|
-//! | 5 | type 0, a source and no destination, no flags |
+//! | 5 | type 0, source present, no destination, no flags |
 //! | 17 | the source |
-//! | 2 | one header |
-//! | 5, clong, 1 | SEQUENCER's: WRAPPED_BCAST, the sender's number, no flush_ack |
-//! | 4, … | the payload, which is not empty |
+//! | 2 | header count, always 1 |
+//! | 5, clong, 1 | SEQUENCER header: WRAPPED_BCAST, the sender's seqno, flush_ack unset |
+//! | 4, … | the non-empty payload |
 
-use crate::Encode;
-use crate::Header;
-use crate::ProtId;
-use crate::Uuid;
-use crate::Writer;
-use crate::address_codec;
-use crate::header::SequencerHeader;
-use crate::header::SequencerKind;
-use crate::header::class;
+use crate::header::{SequencerHeader, SequencerKind, class};
 use crate::primitive::WriteExt;
-use crate::run::number;
+use crate::run::read_clong;
+use crate::{Encode, Header, ProtId, Uuid, Writer, address_codec};
 
 const BEFORE_SENDER: [u8; 6] = [0, 0, 2, 0, 0, address_codec::UUID];
 const ONE_HEADER: [u8; 2] = [0, 1];
@@ -28,22 +24,23 @@ const BEFORE_SEQNO: [u8; 5] = {
     [p0, p1, m0, m1, 4]
 };
 
-/// A wrapped multicast.
+/// A multicast wrapped by SEQUENCER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wrapped<'a> {
-    /// Who sent it.
+    /// The original sender.
     pub sender: Uuid,
-    /// Its number among the ordered messages of that member.
+    /// The seqno of the message among the sender's totally ordered messages.
     pub seqno: i64,
-    /// What it carries.
+    /// The application payload.
     pub payload: &'a [u8],
 }
 
 impl<'a> Wrapped<'a> {
-    /// How many bytes come before the payload, at most.
-    pub const MOST_BEFORE: usize = 43;
+    /// Maximum number of bytes that precede the payload.
+    pub const MAX_PREFIX_LEN: usize = 43;
 
-    /// The one that `bytes` begin with, and what follows it. `None`: there is something else.
+    /// Parses a wrapped multicast at the start of `bytes` and returns it with the remaining bytes.
+    /// Returns `None` if the bytes have any other form.
     #[must_use]
     #[inline]
     pub fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
@@ -57,14 +54,14 @@ impl<'a> Wrapped<'a> {
         Some((Self { sender, seqno, payload }, rest))
     }
 
-    /// The one that `bytes` are, to the last.
+    /// Parses a wrapped multicast that occupies all of `bytes`.
     #[must_use]
     #[inline]
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         Self::split(bytes).and_then(|(wrapped, rest)| rest.is_empty().then_some(wrapped))
     }
 
-    /// Its header, which the multicast that carries it has too.
+    /// Returns the SEQUENCER header, which the enclosing multicast also carries.
     #[must_use]
     pub fn header(&self) -> Header {
         let kind = SequencerKind::WrappedBcast;
@@ -89,9 +86,9 @@ pub(crate) fn write_header(seqno: i64, w: &mut impl Writer) {
     w.bool(false);
 }
 
-/// The number in the header, and what follows the header.
+/// Reads the SEQUENCER header and returns its seqno with the remaining bytes.
 #[inline]
 pub(crate) fn read_header(m: &[u8]) -> Option<(i64, &[u8])> {
-    let (seqno, m) = number(m.strip_prefix(&BEFORE_SEQNO)?)?;
+    let (seqno, m) = read_clong(m.strip_prefix(&BEFORE_SEQNO)?)?;
     Some((seqno, m.strip_prefix(&[0])?))
 }

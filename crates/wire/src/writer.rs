@@ -1,9 +1,10 @@
-//! Where encoded bytes go: into a buffer, or into a counter. Every type has one `encode`; its size
-//! is what the counter says, so sizes and bytes cannot disagree.
+//! Encoding traits and byte sinks.
+//!
+//! Each type has a single `encode` method. Sizes are computed by encoding into a [`Counter`], so a
+//! size always agrees with the encoding.
 
 use alloc::vec::Vec;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// A sink for encoded bytes.
 pub trait Writer {
@@ -15,35 +16,35 @@ pub trait Writer {
         self.put(bytes);
     }
 
-    /// One byte.
+    /// Writes one byte.
     fn u8(&mut self, v: u8) {
         self.put(&[v]);
     }
-    /// A boolean as 00 or 01.
+    /// Writes a boolean as `00` or `01`.
     fn bool(&mut self, v: bool) {
         self.put(&[u8::from(v)]);
     }
-    /// 16 bits.
+    /// Writes an unsigned 16-bit integer, big-endian.
     fn u16(&mut self, v: u16) {
         self.put(&v.to_be_bytes());
     }
-    /// 16 bits, signed.
+    /// Writes a signed 16-bit integer, big-endian.
     fn i16(&mut self, v: i16) {
         self.put(&v.to_be_bytes());
     }
-    /// 32 bits.
+    /// Writes an unsigned 32-bit integer, big-endian.
     fn u32(&mut self, v: u32) {
         self.put(&v.to_be_bytes());
     }
-    /// 32 bits, signed.
+    /// Writes a signed 32-bit integer, big-endian.
     fn i32(&mut self, v: i32) {
         self.put(&v.to_be_bytes());
     }
-    /// 64 bits.
+    /// Writes an unsigned 64-bit integer, big-endian.
     fn u64(&mut self, v: u64) {
         self.put(&v.to_be_bytes());
     }
-    /// 64 bits, signed.
+    /// Writes a signed 64-bit integer, big-endian.
     fn i64(&mut self, v: i64) {
         self.put(&v.to_be_bytes());
     }
@@ -63,7 +64,7 @@ impl Writer for Vec<u8> {
     }
 }
 
-/// Counts what would have been written.
+/// A [`Writer`] that counts bytes and discards them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counter(pub usize);
 
@@ -74,19 +75,19 @@ impl Writer for Counter {
     }
 }
 
-/// A value with a place in the wire format.
+/// A value that can be written in the wire format.
 pub trait Encode {
     /// Appends the encoding of `self`.
     fn encode(&self, w: &mut impl Writer);
 
-    /// The number of bytes `encode` appends.
+    /// Returns the number of bytes that `encode` appends.
     fn encoded_len(&self) -> usize {
         let mut n = Counter::default();
         self.encode(&mut n);
         n.0
     }
 
-    /// The encoding as a buffer of its own.
+    /// Encodes the value into a new buffer.
     fn to_bytes(&self) -> Bytes {
         let mut b = BytesMut::with_capacity(self.encoded_len());
         self.encode(&mut b);
@@ -96,10 +97,10 @@ pub trait Encode {
 
 /// A value that can be read from the wire format.
 pub trait Decode: Sized {
-    /// Reads one value; what follows it stays in the reader.
+    /// Reads one value and leaves the following bytes in the reader.
     fn decode(r: &mut crate::Reader) -> crate::Decoded<Self>;
 
-    /// Reads one value that must fill `bytes` to the last byte.
+    /// Reads one value that must occupy all of `bytes`.
     fn from_bytes(bytes: Bytes) -> crate::Decoded<Self> {
         let mut r = crate::Reader::new(bytes);
         let v = Self::decode(&mut r)?;

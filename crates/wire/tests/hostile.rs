@@ -1,27 +1,21 @@
-//! Random damage: the vectors, mutated, go through every decoder. Nothing panics, a value that was
-//! read survives its own encoding, and memory stays in proportion to the bytes that came in.
+//! Feeds randomly mutated vectors to every decoder.
+//!
+//! No decoder may panic, every decoded value must round-trip, and memory use must stay proportional
+//! to the input length.
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
 mod common;
 
 use bytes::Bytes;
-use common::Vector;
-use common::own_vectors;
-use common::reencode;
-use common::vectors;
-use rgroups_wire::DecodeErrorKind;
-use rgroups_wire::Reader;
-use rgroups_wire::View;
-use rgroups_wire::fuzzing;
-use std::alloc::GlobalAlloc;
-use std::alloc::Layout;
-use std::alloc::System;
+use common::{Vector, extension_vectors, reencode, vectors};
+use rgroups_wire::{DecodeErrorKind, Reader, View, fuzzing};
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// Counts what this thread has allocated and not freed, and the highest count since the last reset.
-struct Counting;
+/// An allocator that tracks the live bytes of the current thread and their peak since the last
+/// reset.
+struct CountingAllocator;
 
 thread_local! {
     static LIVE: Cell<isize> = const { Cell::new(0) };
@@ -29,42 +23,44 @@ thread_local! {
 }
 
 fn account(change: isize) {
-    // The counters are gone while a thread ends; what it frees then does not matter here.
+    // The counters are unavailable during thread teardown. Deallocations at that point do not
+    // matter.
     let _ = LIVE.try_with(|live| {
         live.set(live.get() + change);
         let _ = PEAK.try_with(|peak| peak.set(peak.get().max(live.get())));
     });
 }
 
-// SAFETY: every call is handed to the system allocator unchanged; counting allocates nothing.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not
+// allocate.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         account(layout.size() as isize);
-        // SAFETY: the caller keeps the contract of `alloc`.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         account(-(layout.size() as isize));
-        // SAFETY: the caller keeps the contract of `dealloc`.
+        // SAFETY: the caller upholds the contract of `dealloc`.
         unsafe { System.dealloc(at, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// The most memory that `f` held at once beyond what was there before.
-fn peak_of<T>(f: impl FnOnce() -> T) -> usize {
+/// Returns the peak number of additional bytes allocated while `f` runs.
+fn peak_memory<T>(f: impl FnOnce() -> T) -> usize {
     let before = LIVE.get();
     PEAK.set(before);
     drop(f());
     (PEAK.get() - before).max(0) as usize
 }
 
-/// Bytes of memory that one byte of input may cost, and what any input may cost. The worst case is
-/// a list of empty messages: seven bytes each on the wire, some 350 in memory, doubled while the
-/// list grows, and what the decoded value takes is here again in its encoding.
+/// The memory bound, in bytes: a factor per input byte plus a constant. The worst case is a list of
+/// empty messages. Each takes seven bytes on the wire and a few hundred in memory, twice that while
+/// the list grows, and the round-trip check holds a second copy of the decoded value.
 const PER_BYTE: usize = 192;
 const CONSTANT: usize = 64 * 1024;
 
@@ -85,8 +81,8 @@ impl Rng {
     }
 }
 
-/// Bytes that mean something in many places: presence, null lengths, large counts.
-const TELLING: [u8; 12] = [0, 1, 2, 3, 4, 5, 0x10, 0x7f, 0x80, 0xfe, 0xff, 0x20];
+/// Byte values that are significant in many fields: presence bytes, null lengths and large counts.
+const SPECIAL_BYTES: [u8; 12] = [0, 1, 2, 3, 4, 5, 0x10, 0x7f, 0x80, 0xfe, 0xff, 0x20];
 
 fn mutate(seed: &[u8], other: &[u8], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = seed.to_vec();
@@ -94,9 +90,9 @@ fn mutate(seed: &[u8], other: &[u8], rng: &mut Rng) -> Vec<u8> {
         let at = rng.below(bytes.len());
         match rng.below(7) {
             0 if !bytes.is_empty() => bytes[at] ^= 1 << rng.below(8),
-            1 if !bytes.is_empty() => bytes[at] = TELLING[rng.below(TELLING.len())],
+            1 if !bytes.is_empty() => bytes[at] = SPECIAL_BYTES[rng.below(SPECIAL_BYTES.len())],
             2 => bytes.truncate(at),
-            3 => bytes.insert(at, TELLING[rng.below(TELLING.len())]),
+            3 => bytes.insert(at, SPECIAL_BYTES[rng.below(SPECIAL_BYTES.len())]),
             4 if !bytes.is_empty() => drop(bytes.remove(at)),
             5 => {
                 let from = rng.below(other.len());
@@ -104,7 +100,7 @@ fn mutate(seed: &[u8], other: &[u8], rng: &mut Rng) -> Vec<u8> {
                 bytes.extend_from_slice(&other[from..]);
             }
             _ => {
-                // A large big-endian number where a count or a length may be.
+                // Write a large big-endian integer at a position that may hold a count or length.
                 let large = [0x7f, 0xff, 0xff, 0xff];
                 let n = 1 + rng.below(4);
                 for (b, l) in bytes[at..].iter_mut().zip(&large[..n]) {
@@ -117,7 +113,7 @@ fn mutate(seed: &[u8], other: &[u8], rng: &mut Rng) -> Vec<u8> {
 }
 
 /// Runs the same entry points as the fuzz targets, and the decoder of the vector's own kind.
-fn decode_everywhere(kind: &str, bytes: &[u8]) {
+fn run_all_decoders(kind: &str, bytes: &[u8]) {
     fuzzing::frame(bytes);
     fuzzing::header(bytes);
     fuzzing::payload(bytes);
@@ -126,17 +122,17 @@ fn decode_everywhere(kind: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn mutated_vectors_neither_panic_nor_take_more_memory_than_their_bytes_justify() {
-    let vectors: Vec<Vector> = vectors().into_iter().chain(own_vectors()).collect();
+fn mutated_vectors_decode_within_the_memory_bound() {
+    let vectors: Vec<Vector> = vectors().into_iter().chain(extension_vectors()).collect();
     let mut rng = Rng(0x5eed);
     let start = Instant::now();
     let mut rounds = 0;
-    // A fixed number of rounds is what makes the run repeatable; the clock only guards slow machines.
+    // The fixed round count makes the run repeatable. The time limit only protects slow machines.
     while rounds < 120 && start.elapsed() < Duration::from_secs(20) {
         for v in &vectors {
             let other = &vectors[rng.below(vectors.len())];
             let bytes = mutate(&v.bytes, &other.bytes, &mut rng);
-            let peak = peak_of(|| decode_everywhere(&v.kind, &bytes));
+            let peak = peak_memory(|| run_all_decoders(&v.kind, &bytes));
             let bound = PER_BYTE * bytes.len() + CONSTANT;
             assert!(peak <= bound, "{}: {peak} bytes for {}", v.name, common::hex(&bytes));
         }
@@ -148,16 +144,16 @@ fn mutated_vectors_neither_panic_nor_take_more_memory_than_their_bytes_justify()
 #[test]
 fn hostile_lists_stay_within_the_memory_bound() {
     for (name, bytes) in hostile_inputs() {
-        let peak = peak_of(|| rgroups_wire::Frame::decode(Bytes::copy_from_slice(&bytes)));
+        let peak = peak_memory(|| rgroups_wire::Frame::decode(Bytes::copy_from_slice(&bytes)));
         let bound = PER_BYTE * bytes.len() + CONSTANT;
         println!("{name}: {peak} bytes of memory for {} bytes", bytes.len());
         assert!(peak <= bound, "{name}: {peak} bytes of memory for {}", bytes.len());
     }
 }
 
-/// Members of subgroups are two bytes each that stand for a copy of a whole address.
+/// A subgroup member is a two-byte index that expands to a copy of a whole address.
 #[test]
-fn subgroups_cannot_copy_one_long_address_without_end() {
+fn subgroup_address_copies_are_bounded() {
     let mut bytes = vec![2];
     bytes.extend_from_slice(&[0; 17]);
     bytes.extend_from_slice(&[0, 1, 4]);
@@ -171,11 +167,11 @@ fn subgroups_cannot_copy_one_long_address_without_end() {
     let decode = || View::decode_merge(&mut Reader::new(Bytes::from(bytes.clone())));
     let error = decode().unwrap_err();
     assert!(matches!(error.kind, DecodeErrorKind::TooLong(_)), "{error}");
-    let (peak, bound) = (peak_of(decode), PER_BYTE * bytes.len() + CONSTANT);
+    let (peak, bound) = (peak_memory(decode), PER_BYTE * bytes.len() + CONSTANT);
     assert!(peak <= bound, "{peak} bytes of memory for {}", bytes.len());
 }
 
-/// Packets made to cost as much as possible.
+/// Returns packets crafted to maximise the decoding cost.
 fn hostile_inputs() -> Vec<(&'static str, Vec<u8>)> {
     let list = |dest: &[u8], src: &[u8], count: u32, rest: &[u8]| {
         let mut b = vec![0x29, 0x46, 3];
@@ -202,13 +198,13 @@ fn hostile_inputs() -> Vec<(&'static str, Vec<u8>)> {
     composite_of_many.extend_from_slice(&empties);
     let headers = [&[0, 2, 0, 0, 0, 0x7f, 0xff][..], &[0, 70, 0, 62].repeat(9_000)].concat();
     vec![
-        ("a count and nothing behind it", list(&[1], &[1], u32::MAX >> 1, &[])),
-        ("a count beyond what could fit", list(&[1], &[1], 9_000, &empties)),
+        ("a count without messages", list(&[1], &[1], u32::MAX >> 1, &[])),
+        ("a count that exceeds the input", list(&[1], &[1], 9_000, &empties)),
         ("empty messages", list(&[1], &[1], 5_000, &empties)),
         ("a long source", list(&[1], &long_name, 5_000, &empties)),
         ("a long destination", list(&long_name, &[1], 5_000, &empties)),
         ("nested composites", [&[0x29, 0x46, 2], &nested[..]].concat()),
-        ("a composite of many", composite_of_many),
+        ("a large composite", composite_of_many),
         ("very many headers", [&[0x29, 0x46, 2], &headers[..]].concat()),
     ]
 }

@@ -1,16 +1,9 @@
 //! The guarantees of `send_and_wait` and `flush`.
 
-use super::Report;
-use super::Rule;
-use super::separation::owed_until;
-use super::separation::together_until;
-use crate::history::History;
-use crate::history::LoggedCall;
-use crate::history::MemberLog;
-use crate::record::Call;
-use crate::record::CallResult;
-use crate::record::Level;
-use crate::record::Outcome;
+use super::separation::{owed_until, together_until};
+use super::{Report, Rule};
+use crate::history::{History, LoggedCall, MemberLog};
+use crate::record::{Call, CallResult, Level, Outcome};
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for caller in &history.members {

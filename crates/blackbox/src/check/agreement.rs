@@ -1,16 +1,9 @@
 //! The guarantees that compare two receivers: total order, view synchrony and tail agreement.
 
-use super::Report;
-use super::Rule;
-use super::is_ordered;
-use super::separation::loses_sequencer_tail;
-use super::separation::separates;
-use crate::history::Delivery;
-use crate::history::History;
-use crate::history::LoggedCall;
-use crate::history::MemberLog;
-use crate::record::Notice;
-use crate::record::Send;
+use super::separation::{loses_sequencer_tail, separates};
+use super::{Report, Rule, is_ordered};
+use crate::history::{Delivery, History, LoggedCall, MemberLog};
+use crate::record::{Notice, Send};
 
 /// Messages above this size may be fragmented (`FRAG2.frag_size`).
 const FRAGMENT_SIZE: usize = 60_000;

@@ -1,20 +1,11 @@
 //! The delivery guarantees between one sender and one receiver.
 
-use super::Report;
-use super::Rule;
-use super::is_ordered;
-use super::separation::owed_until;
-use super::separation::separates;
-use crate::history::History;
-use crate::history::LoggedCall;
-use crate::history::MemberLog;
-use crate::record::CallResult;
-use crate::record::MemberId;
-use crate::record::Send;
-use crate::record::Time;
+use super::separation::{owed_until, separates};
+use super::{Report, Rule, is_ordered};
+use crate::history::{History, LoggedCall, MemberLog};
+use crate::record::{CallResult, MemberId, Send, Time};
 use rgroups::Flags;
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for receiver in &history.members {

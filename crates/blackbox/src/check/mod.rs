@@ -1,4 +1,4 @@
-//! Checks a history against `docs/guarantees.md`. Each exemption names the limit that allows it.
+//! Checks a history against `docs/reference/guarantees.md`. Each exemption names the limit that allows it.
 
 mod acknowledgements;
 mod agreement;
@@ -12,8 +12,7 @@ mod views;
 use crate::history::History;
 use crate::record::Send;
 use crate::scenario::Ordering;
-pub(crate) use report::Report;
-pub(crate) use report::Rule;
+pub(crate) use report::{Report, Rule};
 use rgroups::Flags;
 
 /// Applies every safety rule to `history`.

@@ -1,15 +1,8 @@
 //! Determines for how long a message is owed to a member.
 
 use super::is_ordered;
-use crate::history::History;
-use crate::history::LoggedCall;
-use crate::history::LoggedView;
-use crate::history::MemberLog;
-use crate::record::MemberId;
-use crate::record::Notice;
-use crate::record::Send;
-use crate::record::Time;
-use crate::record::ViewId;
+use crate::history::{History, LoggedCall, LoggedView, MemberLog};
+use crate::record::{MemberId, Notice, Send, Time, ViewId};
 
 /// Returns whether `view`, installed by `own`, ends or interrupts its time together with `other`.
 pub(super) fn separates(view: &LoggedView, own: MemberId, other: MemberId) -> bool {

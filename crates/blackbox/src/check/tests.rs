@@ -1,24 +1,11 @@
 //! Each rule rejects a bad history, and accepts a good one that differs in one detail.
 
-use super::Rule;
-use super::check;
-use crate::history::History;
-use crate::history::MemberLog;
-use crate::record::Call;
-use crate::record::CallId;
-use crate::record::CallResult;
-use crate::record::Level;
-use crate::record::MemberId;
-use crate::record::Notice;
-use crate::record::Outcome;
-use crate::record::Record;
-use crate::record::Send;
-use crate::record::Time;
-use crate::record::View;
-use crate::record::ViewId;
-use crate::scenario::Ordering;
-use crate::scenario::Scenario;
-use crate::scenario::Stack;
+use super::{Rule, check};
+use crate::history::{History, MemberLog};
+use crate::record::{
+    Call, CallId, CallResult, Level, MemberId, Notice, Outcome, Record, Send, Time, View, ViewId,
+};
+use crate::scenario::{Ordering, Scenario, Stack};
 use rgroups::Flags;
 
 const A: MemberId = 1;

@@ -1,7 +1,6 @@
 //! The membership guarantees.
 
-use super::Report;
-use super::Rule;
+use super::{Report, Rule};
 use crate::history::History;
 use std::collections::BTreeMap;
 

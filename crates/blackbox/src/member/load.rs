@@ -1,28 +1,13 @@
 //! The random calls that a member makes.
 
 use super::log::Log;
-use super::member_id;
-use super::member_ids;
-use super::payload;
-use super::view_id;
-use crate::record::Call;
-use crate::record::CallId;
-use crate::record::CallResult;
-use crate::record::Level;
-use crate::record::Outcome;
-use crate::record::Record;
-use crate::record::Send;
+use super::{member_id, member_ids, payload, view_id};
+use crate::record::{Call, CallId, CallResult, Level, Outcome, Record, Send};
 use fastrand::Rng;
-use rgroups::AckOptions;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::SendError;
-use rgroups::SyncEnd;
-use rgroups::SyncLevel;
-use rgroups::SyncOutcome;
-use rgroups::ViewId;
+use rgroups::{
+    AckOptions, Address, Channel, Flags, Message, SendError, SyncEnd, SyncLevel, SyncOutcome,
+    ViewId,
+};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! The log file of a member.
 
+use crate::record;
 use crate::record::Record;
-use crate::record::{self};
 use std::fs::File;
+use std::io;
 use std::io::Write;
-use std::io::{self};
 use std::path::Path;
 
 /// Writes each record with one system call, so that `SIGKILL` loses none.

@@ -4,35 +4,21 @@ mod load;
 mod log;
 mod payload;
 
-use crate::record::MemberId;
-use crate::record::Notice;
-use crate::record::Record;
-use crate::record::{self};
-use crate::scenario::Ordering;
-use crate::scenario::Scenario;
-use crate::scenario::Stack;
+use crate::record;
+use crate::record::{MemberId, Notice, Record};
+use crate::scenario::{Ordering, Scenario, Stack};
 use anyhow::Result;
 use load::Load;
 use log::Log;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::View;
-use rgroups::ViewId;
-use serde::Deserialize;
-use serde::Serialize;
+use rgroups::{Address, Channel, Config, Event, Events, View, ViewId};
+use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
-use tokio::task::JoinSet;
-use tokio::task::LocalSet;
-use tokio::task::spawn_local;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::task::{JoinSet, LocalSet, spawn_local};
 
 /// The number of tasks that call the channel concurrently.
 const CALLERS: u64 = 2;
@@ -138,8 +124,8 @@ fn config(setup: &Setup) -> Result<Config> {
     let (mut config, transport) = match setup.scenario.stack {
         Stack::Udp => (Config::udp(), "UDP"),
         Stack::UdpNew => (Config::udp_new(), "UDP"),
-        Stack::Tcp => (Config::tcp(hosts), "TCP"),
-        Stack::TcpNew => (Config::tcp_new(hosts), "TCP"),
+        Stack::Tcp => (Config::tcp(hosts.map(Into::into)), "TCP"),
+        Stack::TcpNew => (Config::tcp_new(hosts.map(Into::into)), "TCP"),
     };
     config = config.set(transport, "bind_addr", &setup.address.ip().to_string())?;
     config = config.set(transport, "bind_port", &setup.address.port().to_string())?;

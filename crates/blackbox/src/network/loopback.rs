@@ -1,11 +1,8 @@
 //! A block of ports on the loopback interface.
 
 use super::HOSTS;
-use anyhow::Context;
-use anyhow::Result;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::net::TcpListener;
+use anyhow::{Context, Result};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 /// Below the ephemeral ports, and below those that the other tests of this workspace use.
 const FIRST_PORT: u16 = 10_000;

@@ -4,18 +4,13 @@
 //! left behind even if the test is killed.
 
 use super::HOSTS;
-use anyhow::Context;
-use anyhow::Result;
-use anyhow::ensure;
+use anyhow::{Context, Result, ensure};
 use std::ffi::OsStr;
 use std::fmt::Write as _;
-use std::io::Read;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::Child;
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Child, Command, Stdio};
 
 pub(super) fn ip(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 9, 0, host as u8 + 1)

@@ -1,13 +1,8 @@
 //! The arguments of `bench`.
 
-use super::StackArgs;
-use super::Transport;
-use super::duration;
-use clap::Args;
-use clap::Subcommand;
-use clap::ValueEnum;
-use serde::Deserialize;
-use serde::Serialize;
+use super::{StackArgs, Transport, duration};
+use clap::{Args, Subcommand, ValueEnum};
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,9 +1,7 @@
 //! Options of `request` and `serve`.
 
-use super::JoinArgs;
-use super::duration;
-use clap::Args;
-use clap::ValueEnum;
+use super::{JoinArgs, duration};
+use clap::{Args, ValueEnum};
 use rgroups::rpc::Wait;
 use std::time::Duration;
 

@@ -7,51 +7,21 @@ mod sim;
 mod stack;
 mod up;
 
-pub(crate) use bench::BenchAction;
-pub(crate) use bench::BenchArgs;
-pub(crate) use bench::BenchMemberArgs;
-pub(crate) use bench::CallArgs;
-pub(crate) use bench::ChangeArgs;
-pub(crate) use bench::IdleArgs;
-pub(crate) use bench::Level;
-pub(crate) use bench::McastArgs;
-pub(crate) use bench::MulticastOrder;
-pub(crate) use bench::Other;
-pub(crate) use bench::Peer;
-pub(crate) use bench::RpcArgs;
-pub(crate) use bench::TableArgs;
-pub(crate) use bench::TeamArgs;
-pub(crate) use calls::Awaited;
-pub(crate) use calls::MapArgs;
-pub(crate) use calls::MapVerb;
-pub(crate) use calls::RequestArgs;
-pub(crate) use calls::ServeArgs;
-pub(crate) use objects::CounterAction;
-pub(crate) use objects::CounterArgs;
-pub(crate) use objects::LeaderArgs;
-pub(crate) use objects::LockAction;
-pub(crate) use objects::LockArgs;
-pub(crate) use objects::LockRunArgs;
-pub(crate) use objects::LockShowArgs;
-pub(crate) use sim::SimAction;
-pub(crate) use sim::SimArgs;
-pub(crate) use sim::SimShape;
-pub(crate) use stack::ConfigAction;
-pub(crate) use stack::ConfigArgs;
-pub(crate) use stack::StackArgs;
-pub(crate) use stack::StackForm;
-pub(crate) use up::UpAction;
-pub(crate) use up::UpArgs;
-pub(crate) use up::UpCtlArgs;
-pub(crate) use up::UpMemberArgs;
+pub(crate) use bench::{
+    BenchAction, BenchArgs, BenchMemberArgs, CallArgs, ChangeArgs, IdleArgs, Level, McastArgs,
+    MulticastOrder, Other, Peer, RpcArgs, TableArgs, TeamArgs,
+};
+pub(crate) use calls::{Awaited, MapArgs, MapVerb, RequestArgs, ServeArgs};
+pub(crate) use objects::{
+    CounterAction, CounterArgs, LeaderArgs, LockAction, LockArgs, LockRunArgs, LockShowArgs,
+};
+pub(crate) use sim::{SimAction, SimArgs, SimShape};
+pub(crate) use stack::{ConfigAction, ConfigArgs, StackArgs, StackForm};
+pub(crate) use up::{UpAction, UpArgs, UpCtlArgs, UpMemberArgs};
 
-use clap::Args;
-use clap::Parser;
-use clap::Subcommand;
-use clap::ValueEnum;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use rgroups::Endpoint;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -232,7 +202,7 @@ pub(crate) struct JoinArgs {
     /// TCP: where to look for members, such as 192.0.2.7:7800 or 192.0.2.7[7800]; with commas;
     /// default 127.0.0.1:7800.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
-    pub(crate) hosts: Vec<SocketAddr>,
+    pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,
@@ -428,7 +398,7 @@ pub(crate) struct ProbeArgs {
     pub(crate) keys: Vec<String>,
     /// Ask here: a multicast group (default 224.0.75.75), or a host, which is asked over TCP; may
     /// be repeated.
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "HOST", value_parser = stack::ip)]
     pub(crate) addr: Vec<IpAddr>,
     /// The port; over TCP the first one of the range.
     #[arg(long, default_value_t = 7500)]
@@ -440,7 +410,7 @@ pub(crate) struct ProbeArgs {
     #[arg(long)]
     pub(crate) tcp: bool,
     /// Ask on the interface with this address only; default: on all.
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "HOST", value_parser = stack::ipv4)]
     pub(crate) bind: Option<Ipv4Addr>,
     /// The passcode that members ask for.
     #[arg(long, env = "RGROUPS_PASSCODE", hide_env_values = true)]
@@ -473,7 +443,7 @@ pub(crate) struct DoctorArgs {
     /// TCP: where to look for members, such as 192.0.2.7:7800 or 192.0.2.7[7800]; with commas;
     /// default 127.0.0.1:7800.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = stack::host)]
-    pub(crate) hosts: Vec<SocketAddr>,
+    pub(crate) hosts: Vec<Endpoint>,
     /// Filled in from the global options.
     #[arg(skip)]
     pub(crate) stack: StackArgs,

@@ -1,10 +1,7 @@
 //! Options of `counter`, `lock` and `leader`.
 
-use super::JoinArgs;
-use super::duration;
-use clap::Args;
-use clap::Subcommand;
-use clap::ValueEnum;
+use super::{JoinArgs, duration};
+use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
 
 #[derive(Debug, Args)]

@@ -1,8 +1,7 @@
 //! Arguments of `sim`.
 
 use super::duration;
-use clap::Args;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -127,28 +126,28 @@ pub(crate) struct SimShape {
     /// Applications wait for many of their messages, at all levels, and credit is set in unusual ways.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) sends: Option<bool>,
-    /// Members agree which views are primary (docs/partitions.md).
+    /// Members agree which views are primary (docs/guide/partitions.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) primary: Option<bool>,
-    /// Views are installed by all members together (docs/view-synchrony.md).
+    /// Views are installed by all members together (docs/guide/view-synchrony.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) vsync: Option<bool>,
-    /// Multicasts are in total order (docs/total-order.md).
+    /// Multicasts are in total order (docs/guide/total-order.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) order: Option<bool>,
-    /// Applications call methods of each other (docs/rpc.md).
+    /// Applications call methods of each other (docs/guide/rpc.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) calls: Option<bool>,
     /// Members have COUNTER and PRIMARY, and use counters.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) counters: Option<bool>,
-    /// Nodes begin with the state of another one, and members ask for states (docs/state-transfer.md).
+    /// Nodes begin with the state of another one, and members ask for states (docs/guide/state-transfer.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) states: Option<bool>,
-    /// Members have LOCK and PRIMARY, and use locks (docs/locks.md).
+    /// Members have LOCK and PRIMARY, and use locks (docs/guide/locks.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) locks: Option<bool>,
-    /// Members have SEQUENCER and PRIMARY, and share a map (docs/map.md).
+    /// Members have SEQUENCER and PRIMARY, and share a map (docs/guide/map.md).
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) maps: Option<bool>,
     /// Applications send bursts of multicasts around every fault; those pass the layers in rows
@@ -163,6 +162,9 @@ pub(crate) struct SimShape {
     /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) cascades: Option<bool>,
+    /// TCPPING lists its hosts by name, and resolves them at each discovery.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) names: Option<bool>,
     /// Total order is uniform; default: in half of the seeds that have total order.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) uniform: Option<bool>,

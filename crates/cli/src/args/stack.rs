@@ -1,13 +1,9 @@
 //! Arguments about stacks: which one is used, and the command `config`.
 
-use super::Cli;
-use super::Command;
-use super::LockAction;
-use super::StateAction;
-use clap::Args;
-use clap::Subcommand;
-use clap::ValueEnum;
-use std::net::SocketAddr;
+use super::{Cli, Command, LockAction, StateAction};
+use clap::{Args, Subcommand, ValueEnum};
+use rgroups::Endpoint;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 /// Which stack, and what comes on top of it.
 #[derive(Clone, Debug, Default, Args)]
@@ -28,14 +24,29 @@ pub(crate) struct StackArgs {
     pub(crate) define: Vec<String>,
 }
 
-/// A host with its port, as people or as JGroups' files write it.
-pub(super) fn host(text: &str) -> Result<SocketAddr, String> {
-    let brackets = text.strip_suffix(']').and_then(|t| t.rsplit_once('['));
-    let parsed = match brackets {
-        Some((ip, port)) => format!("{ip}:{port}").parse(),
-        None => text.parse(),
-    };
-    parsed.map_err(|_| "expected an address with its port, such as 192.0.2.7:7800".to_owned())
+/// Parses `host:port` or JGroups' `host[port]`. The host is an IP address or a name.
+pub(super) fn host(text: &str) -> Result<Endpoint, String> {
+    text.parse().map_err(|why| format!("{why}; expected HOST:PORT, such as node1:7800"))
+}
+
+/// Parses an IP address, or resolves a host name to its first IPv4 address.
+pub(super) fn ip(text: &str) -> Result<IpAddr, String> {
+    text.parse().or_else(|_| {
+        let mut found =
+            (text, 0).to_socket_addrs().map_err(|e| format!("cannot resolve it: {e}"))?;
+        found
+            .find(SocketAddr::is_ipv4)
+            .map(|at| at.ip())
+            .ok_or("the host has no IPv4 address".into())
+    })
+}
+
+/// Like [`ip`], for IPv4 only.
+pub(super) fn ipv4(text: &str) -> Result<Ipv4Addr, String> {
+    match ip(text)? {
+        IpAddr::V4(ip) => Ok(ip),
+        IpAddr::V6(_) => Err("expected an IPv4 address".into()),
+    }
 }
 
 impl Cli {

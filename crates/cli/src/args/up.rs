@@ -1,11 +1,8 @@
 //! The arguments of `up` and `up-ctl`.
 
-use super::StackArgs;
-use super::Transport;
-use super::duration;
-use clap::Args;
-use clap::Subcommand;
-use std::net::SocketAddr;
+use super::{StackArgs, Transport, duration};
+use clap::{Args, Subcommand};
+use rgroups::Endpoint;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -90,7 +87,7 @@ pub(crate) struct UpMemberArgs {
     #[arg(long, value_enum)]
     pub(crate) transport: Transport,
     #[arg(long, value_delimiter = ',')]
-    pub(crate) hosts: Vec<SocketAddr>,
+    pub(crate) hosts: Vec<Endpoint>,
     #[arg(long, value_parser = duration)]
     pub(crate) every: Duration,
     /// Filled in from the global options.

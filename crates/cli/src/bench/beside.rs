@@ -1,8 +1,7 @@
 //! The same figures of others in the same run, and ours divided by theirs.
 
 use super::result::median;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// A figure of a round, with its name in a result.
 pub(super) type Named<R> = (&'static str, fn(&R) -> f64);

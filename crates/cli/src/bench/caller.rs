@@ -1,33 +1,15 @@
 //! A member in a process of its own that calls, one message after the other, or answers.
 
-use super::load::Calls;
-use super::load::Figures;
-use super::load::Order;
-use super::load::Report;
-use super::load::histogram;
-use super::load::recorded;
+use super::load::{Calls, Figures, Order, Report, histogram, recorded};
 use super::machine;
-use super::member::await_members;
-use super::member::builder;
-use super::process::orders;
-use super::process::tell;
-use crate::args::BenchMemberArgs;
-use crate::args::Level;
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups::AckOptions;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use rgroups::SyncLevel;
+use super::member::{await_members, builder};
+use super::process::{orders, tell};
+use crate::args::{BenchMemberArgs, Level};
+use bytes::{Bytes, BytesMut};
+use rgroups::{AckOptions, Address, Channel, Event, Events, Message, SyncLevel};
 use std::pin::pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
-use std::time::Duration;
-use std::time::Instant;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 /// The first byte of a message that is to be sent back.
 const ASKS: u8 = 0;

@@ -1,23 +1,14 @@
 //! The parent of `rtt` and `rsvp`.
 
 use super::beside::Named;
-use super::beside::{self};
-use super::java;
-use super::load::Calls;
-use super::load::Figures;
-use super::load::Order;
-use super::load::Report;
-use super::result::median;
-use super::result::percentiles;
+use super::load::{Calls, Figures, Order, Report};
+use super::result::{median, percentiles};
 use super::team::Team;
-use super::team::{self};
-use crate::args::CallArgs;
-use crate::args::Level;
-use crate::args::Peer;
+use super::{beside, java, team};
+use crate::args::{CallArgs, Level, Peer};
 use crate::failure::Failure;
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Instant;
 

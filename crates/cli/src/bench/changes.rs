@@ -1,21 +1,15 @@
 //! The parent of `join` and `crash`: members go and come, and the others tell when they know.
 
-use super::beside;
-use super::load::Report;
-use super::load::clock;
+use super::load::{Report, clock};
 use super::result::median;
-use super::team::READY_WITHIN;
-use super::team::Team;
-use super::team::{self};
-use crate::args::ChangeArgs;
-use crate::args::Peer;
+use super::team::{READY_WITHIN, Team};
+use super::{beside, team};
+use crate::args::{ChangeArgs, Peer};
 use crate::failure::Failure;
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Which of the two is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

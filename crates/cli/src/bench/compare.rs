@@ -2,8 +2,7 @@
 
 use crate::failure::Failure;
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 
 /// What is compared: its name among the medians, and whether more is better.

@@ -2,28 +2,16 @@
 //! Process 0 has a connected socket for each of the others, writes to those that it calls, and reads their answers.
 
 use super::floor::wait;
-use super::load::Calls;
-use super::load::Figures;
-use super::load::Order;
-use super::load::Report;
-use super::load::histogram;
-use super::load::recorded;
+use super::load::{Calls, Figures, Order, Report, histogram, recorded};
 use super::machine;
 use super::process::tell;
-use crate::args::BenchMemberArgs;
-use crate::args::Transport;
-use socket2::Domain;
-use socket2::Socket;
-use socket2::Type;
-use std::io::BufRead;
-use std::io::Read;
-use std::io::Write;
-use std::io::{self};
-use std::iter::empty;
-use std::iter::once;
+use crate::args::{BenchMemberArgs, Transport};
+use socket2::{Domain, Socket, Type};
+use std::io;
+use std::io::{BufRead, Read, Write};
+use std::iter::{empty, once};
 use std::net::SocketAddr;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Runs the process until its parent goes.
 pub(super) fn run(a: &BenchMemberArgs) -> io::Result<()> {

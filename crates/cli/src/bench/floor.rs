@@ -5,26 +5,15 @@
 //! A batch is a row of messages, each behind a head of [`FRAME`] bytes: its length, the rest as long as
 //! the headers of a small message are.
 
-use super::load::Figures;
-use super::load::HEAD;
-use super::load::Intake;
-use super::load::Order;
-use super::load::Report;
-use super::load::Round;
-use super::load::stamp;
-use super::load::stamp_last;
+use super::load::{Figures, HEAD, Intake, Order, Report, Round, stamp, stamp_last};
 use super::machine;
 use super::process::tell;
-use rustix::event::PollFd;
-use rustix::event::PollFlags;
-use rustix::event::Timespec;
-use rustix::event::poll;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::io;
 use std::io::BufRead;
-use std::io::{self};
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Before every message in a batch.
 pub(super) const FRAME: usize = 24;

@@ -1,20 +1,12 @@
 //! The floor over TCP: a connection for each pair, one call to write for each batch and receiver. A
 //! batch is sent when the one before has left to everybody.
 
-use super::floor::BATCH;
-use super::floor::Bare;
-use super::floor::Take;
-use super::floor::split;
-use super::floor::{self};
+use super::floor;
+use super::floor::{BATCH, Bare, Take, split};
 use crate::args::BenchMemberArgs;
-use std::io::ErrorKind;
-use std::io::Read;
-use std::io::Write;
-use std::io::{self};
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::TcpStream;
+use std::io;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 /// Runs the process until its parent goes.
 pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {

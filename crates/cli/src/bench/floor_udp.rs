@@ -1,23 +1,13 @@
 //! The floor over UDP: a multicast datagram for each batch. Receivers tell the sender now and then how
 //! much they have taken, so that no socket overflows.
 
-use super::floor::BATCH;
-use super::floor::Bare;
-use super::floor::FRAME;
-use super::floor::Take;
-use super::floor::split;
-use super::floor::{self};
+use super::floor;
+use super::floor::{BATCH, Bare, FRAME, Take, split};
 use crate::args::BenchMemberArgs;
-use socket2::Domain;
-use socket2::Protocol;
-use socket2::Socket;
-use socket2::Type;
+use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
 use std::io::ErrorKind;
-use std::io::{self};
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::net::SocketAddrV4;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 
 /// What is asked of the system for a receiving socket.
 const BUFFER: usize = 4 << 20;

@@ -5,11 +5,9 @@ use super::team::READY_WITHIN;
 use crate::args::IdleArgs;
 use crate::failure::Failure;
 use crate::output;
-use rgroups::Channel;
-use rgroups::Config;
+use rgroups::{Channel, Config};
 use serde_json::json;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Runs the command.
 pub(super) async fn run(a: &IdleArgs, json: bool) -> Result<(), Failure> {

@@ -1,28 +1,16 @@
 //! A member in a process of its own that calls methods of the others, and has them: `get` answers
 //! with a payload, `put` takes one. What is stored is not the point; both cost their messages.
 
-use super::load::Figures;
-use super::load::Mix;
-use super::load::Order;
-use super::load::Report;
-use super::load::histogram;
-use super::load::recorded;
+use super::load::{Figures, Mix, Order, Report, histogram, recorded};
 use super::machine;
-use super::member::await_members;
-use super::member::builder;
-use super::process::orders;
-use super::process::tell;
+use super::member::{await_members, builder};
+use super::process::{orders, tell};
 use crate::args::BenchMemberArgs;
 use bytes::Bytes;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Flags;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Dispatcher;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups::rpc::{CallOptions, Dispatcher};
+use rgroups::{Address, Channel, Flags};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 type Latencies = hdrhistogram::Histogram<u64>;

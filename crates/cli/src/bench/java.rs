@@ -2,8 +2,7 @@
 //! machine, with the stack files that come with JGroups.
 
 use super::process::Shape;
-use crate::args::MulticastOrder;
-use crate::args::Transport;
+use crate::args::{MulticastOrder, Transport};
 use crate::failure::Failure;
 use std::io::Write;
 use std::path::PathBuf;

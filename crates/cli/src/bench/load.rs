@@ -6,11 +6,9 @@
 //! is checked, and all of the content of those that have a time.
 
 use crate::args::Level;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The first bytes of every message.
 pub(super) const HEAD: usize = 16;

@@ -1,26 +1,15 @@
 //! The parent of `mcast`: begins rounds, and puts the figures together.
 
-use super::java;
-use super::load::Figures;
-use super::load::Order;
-use super::load::Report;
-use super::load::Round;
-use super::machine;
-use super::result::Measured;
-use super::result::Outcome;
+use super::load::{Figures, Order, Report, Round};
+use super::result::{Measured, Outcome};
 use super::team::Team;
-use super::team::{self};
-use crate::args::McastArgs;
-use crate::args::MulticastOrder;
-use crate::args::Peer;
-use crate::args::TeamArgs;
-use crate::args::Transport;
+use super::{java, machine, team};
+use crate::args::{McastArgs, MulticastOrder, Peer, TeamArgs, Transport};
 use crate::failure::Failure;
 use crate::output;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Runs `mcast`.
 pub(super) async fn run(a: &McastArgs, json: bool) -> Result<(), Failure> {

@@ -1,33 +1,15 @@
 //! A member of a group in a process of its own: joins, waits for the others, and then sends and
 //! receives rounds.
 
-use super::load::Figures;
-use super::load::Intake;
-use super::load::Order;
-use super::load::Report;
-use super::load::Round;
-use super::load::stamp;
-use super::load::stamp_last;
+use super::load::{Figures, Intake, Order, Report, Round, stamp, stamp_last};
 use super::machine;
-use super::process::orders;
-use super::process::tell;
+use super::process::{orders, tell};
 use super::team::in_order;
-use crate::args::BenchMemberArgs;
-use crate::args::Transport;
-use crate::join;
-use crate::members;
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::ChannelBuilder;
-use rgroups::Config;
-use rgroups::ConfigError;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use std::time::Duration;
-use std::time::Instant;
+use crate::args::{BenchMemberArgs, Transport};
+use crate::{join, members};
+use bytes::{Bytes, BytesMut};
+use rgroups::{Address, Channel, ChannelBuilder, Config, ConfigError, Event, Events, Message};
+use std::time::{Duration, Instant};
 
 /// Events taken at once.
 const BATCH: usize = 512;
@@ -62,7 +44,8 @@ pub(super) async fn run(a: &BenchMemberArgs) -> Result<(), String> {
 
 /// A member with the stack that was asked for, under its name.
 pub(super) fn builder(a: &BenchMemberArgs) -> Result<ChannelBuilder, String> {
-    let config = join::config(a.transport, &a.hosts, &a.stack);
+    let hosts: Vec<_> = a.hosts.iter().copied().map(Into::into).collect();
+    let config = join::config(a.transport, &hosts, &a.stack);
     let config = config.map_err(|f| f.message().to_owned())?;
     let config = losing(config, a).map_err(|e| e.to_string())?;
     let config = in_order(config, a.order).map_err(|e| e.to_string())?;

@@ -29,11 +29,7 @@ mod table;
 mod team;
 mod watcher;
 
-use crate::args::BenchAction;
-use crate::args::BenchArgs;
-use crate::args::BenchMemberArgs;
-use crate::args::Peer;
-use crate::args::Transport;
+use crate::args::{BenchAction, BenchArgs, BenchMemberArgs, Peer, Transport};
 use crate::failure::Failure;
 use crate::signals::Signals;
 use changes::Change;

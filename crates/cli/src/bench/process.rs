@@ -1,22 +1,14 @@
 //! The pipes between the parent and its processes: a JSON object a line, orders in, reports out.
 
 use super::java;
-use super::load::Order;
-use super::load::Report;
-use crate::args::MulticastOrder;
-use crate::args::Peer;
-use crate::args::StackArgs;
-use crate::args::Transport;
+use super::load::{Order, Report};
+use crate::args::{MulticastOrder, Peer, StackArgs, Transport};
 use crate::failure::Failure;
 use crate::output;
 use std::net::SocketAddr;
 use std::process::Stdio;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
-use tokio::process::Child;
-use tokio::process::ChildStdin;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 
 /// Tells the parent.

@@ -1,12 +1,10 @@
 //! From the figures of processes to a result.
 
+use super::beside;
 use super::beside::Named;
-use super::beside::{self};
-use super::load::Figures;
-use super::load::histogram;
+use super::load::{Figures, histogram};
 use crate::args::McastArgs;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// What one round gave.

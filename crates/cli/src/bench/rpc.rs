@@ -1,26 +1,16 @@
 //! The parent of `rpc`.
 
 use super::beside::Named;
-use super::beside::{self};
-use super::java;
-use super::load::Figures;
-use super::load::Mix;
-use super::load::Order;
-use super::load::Report;
-use super::machine;
-use super::result::median;
-use super::result::percentiles;
+use super::load::{Figures, Mix, Order, Report};
+use super::result::{median, percentiles};
 use super::team::Team;
-use super::team::{self};
-use crate::args::Peer;
-use crate::args::RpcArgs;
+use super::{beside, java, machine, team};
+use crate::args::{Peer, RpcArgs};
 use crate::failure::Failure;
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// What one round gave.
 struct Row {

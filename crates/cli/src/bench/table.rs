@@ -1,12 +1,10 @@
 //! Several loads, one after the other, as one table: each is a command of its own, which the table names, so
 //! that every line can be repeated alone.
 
-use crate::args::Other;
-use crate::args::TableArgs;
+use crate::args::{Other, TableArgs};
 use crate::failure::Failure;
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::process::Stdio;
 use tokio::process::Command;
 

@@ -1,25 +1,14 @@
 //! Processes of one kind that measure together: started, asked, told.
 
-use super::load::Order;
-use super::load::Report;
-use super::process::Process;
-use super::process::Shape;
-use crate::args::MulticastOrder;
-use crate::args::Other;
-use crate::args::Peer;
-use crate::args::StackArgs;
-use crate::args::TeamArgs;
-use crate::args::Transport;
+use super::load::{Order, Report};
+use super::process::{Process, Shape};
+use crate::args::{MulticastOrder, Other, Peer, StackArgs, TeamArgs, Transport};
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
-use rgroups::Config;
-use rgroups::ConfigError;
+use crate::{join, output};
+use rgroups::{Config, ConfigError};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::time::Duration;
-use std::time::Instant;
+use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// How long processes may take to find each other.

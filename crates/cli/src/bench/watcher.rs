@@ -1,10 +1,8 @@
 //! A member in a process of its own that tells how long it took to join, and each of its views.
 
-use super::load::Report;
-use super::load::clock;
+use super::load::{Report, clock};
 use super::member::builder;
-use super::process::orders;
-use super::process::tell;
+use super::process::{orders, tell};
 use crate::args::BenchMemberArgs;
 use rgroups::Event;
 use std::time::Instant;

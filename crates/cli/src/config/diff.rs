@@ -2,8 +2,7 @@
 
 use crate::failure::Failure;
 use crate::output;
-use rgroups::Config;
-use rgroups::Setting;
+use rgroups::{Config, Setting};
 use serde_json::json;
 
 /// Attributes that all members must have alike, and what happens otherwise.

@@ -2,20 +2,11 @@
 
 mod diff;
 
-use crate::args::ConfigAction;
-use crate::args::ConfigArgs;
-use crate::args::StackArgs;
-use crate::args::StackForm;
-use crate::failure::Failure;
-use crate::failure::finding;
-use crate::join;
-use crate::output;
-use rgroups::Config;
-use rgroups::ConfigError;
-use rgroups::ConfigReport;
-use rgroups::Setting;
-use rgroups::Severity;
-use rgroups::core::plan::ProtocolConfig;
+use crate::args::{ConfigAction, ConfigArgs, StackArgs, StackForm};
+use crate::failure::{Failure, finding};
+use crate::{join, output};
+use rgroups::protocol::Registry;
+use rgroups::{Config, ConfigError, ConfigReport, Setting, Severity};
 use serde_json::json;
 
 /// The stack when none is named.
@@ -116,7 +107,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
     let mut all = config.explain();
     if let Some(p) = protocol {
         if !config.protocols().iter().any(|n| n.eq_ignore_ascii_case(p)) {
-            let default = ProtocolConfig::named(p).ok_or_else(|| {
+            let default = Registry::default().get(p).ok_or_else(|| {
                 let of = all.iter().find(|s| s.attribute.eq_ignore_ascii_case(p));
                 let hint = match of {
                     Some(s) => format!("{}.{} is an attribute", s.protocol, s.attribute),
@@ -124,7 +115,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
                 };
                 Failure::config(format!("there is no protocol {p:?}")).hint(hint)
             })?;
-            let plan = rgroups::core::plan::StackPlan::new([default]);
+            let plan = rgroups_core::plan::StackPlan::new([default]);
             all = Config::from_plan(plan).explain();
             all.iter_mut().for_each(|s| s.origin = "default".to_owned());
         }
@@ -136,7 +127,7 @@ fn explain(what: Option<&str>, config: &Config, json: bool) -> Result<u8, Failur
         all.retain(|s| s.attribute == wanted);
         if all.is_empty() {
             let near =
-                rgroups::core::types::attributes::nearest(wanted, names.iter().map(String::as_str));
+                rgroups_core::types::attributes::nearest(wanted, names.iter().map(String::as_str));
             let hint = near.map_or_else(
                 || format!("it has: {}", names.join(", ")),
                 |n| format!("did you mean {n:?}?"),
@@ -172,10 +163,8 @@ fn told(s: &Setting, long: bool) -> String {
 }
 
 fn protocols(json: bool) {
-    let all: Vec<(&str, &str)> = ProtocolConfig::all()
-        .iter()
-        .map(|p| (p.name(), p.attributes().map_or("", |a| a.purpose().trim())))
-        .collect();
+    let all: Vec<(&str, &str)> =
+        Registry::default().iter().map(|p| (p.name(), p.purpose().trim())).collect();
     if json {
         let all: Vec<_> = all.iter().map(|(n, p)| json!({"name": n, "purpose": p})).collect();
         output::line(&json!({"schema": 1, "protocols": all}).to_string());

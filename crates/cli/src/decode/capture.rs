@@ -1,10 +1,8 @@
 //! Capture files: pcap and pcapng, any byte order. Memory stays at one block of the file.
 
-use pcap_parser::PcapBlockOwned;
-use pcap_parser::PcapError;
-use pcap_parser::create_reader;
 use pcap_parser::pcapng::Block;
 use pcap_parser::traits::PcapNGPacketBlock;
+use pcap_parser::{PcapBlockOwned, PcapError, create_reader};
 use std::io::Read;
 
 /// One captured packet.

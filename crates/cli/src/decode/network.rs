@@ -2,18 +2,11 @@
 //! together. What is no UDP or TCP is counted by its reason.
 
 use super::capture::Captured;
-use bytes::Bytes;
-use bytes::BytesMut;
-use etherparse::EtherType;
-use etherparse::IpNumber;
-use etherparse::Ipv6ExtensionSlice;
-use etherparse::LaxNetSlice;
-use etherparse::LaxSlicedPacket;
-use etherparse::TcpSlice;
+use bytes::{Bytes, BytesMut};
+use etherparse::{EtherType, IpNumber, Ipv6ExtensionSlice, LaxNetSlice, LaxSlicedPacket, TcpSlice};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Source and destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,14 +2,12 @@
 
 use super::capture::Stamp;
 use super::network::Ends;
-use super::speech::Said;
-use super::speech::monitor_message;
+use super::speech::{Said, monitor_message};
 use super::streams::Unread;
 use super::tree;
 use crate::output;
 use rgroups_wire::show::show_message;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Where something was said.

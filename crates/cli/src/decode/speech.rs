@@ -1,18 +1,9 @@
 //! What bytes say: which of the forms of JGroups they are.
 
 use bytes::Bytes;
-use rgroups_wire::Body;
-use rgroups_wire::Decode;
-use rgroups_wire::DecodeError;
-use rgroups_wire::Frame;
-use rgroups_wire::Header;
-use rgroups_wire::Message;
-use rgroups_wire::ProtId;
-use rgroups_wire::Version;
 use rgroups_wire::error::DecodeErrorKind;
-use rgroups_wire::mping;
-use rgroups_wire::tcp::FdSock2Frame;
-use rgroups_wire::tcp::Handshake;
+use rgroups_wire::tcp::{FdSock2Frame, Handshake};
+use rgroups_wire::{Body, Decode, DecodeError, Frame, Header, Message, ProtId, Version, mping};
 use std::net::SocketAddr;
 
 /// One thing that was said.
@@ -124,7 +115,7 @@ fn starts_a_packet(bytes: &[u8]) -> bool {
 fn other_version(bytes: &Bytes) -> Option<Frame> {
     let version = Version(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]));
     let mut ours = Vec::with_capacity(bytes.len());
-    ours.extend_from_slice(&Version::OURS.0.to_be_bytes());
+    ours.extend_from_slice(&Version::CURRENT.0.to_be_bytes());
     ours.extend_from_slice(&bytes[2..]);
     let mut frame = Frame::decode(ours.into()).ok()?;
     // Any two bytes would do as a version. A message without headers or source is chance.

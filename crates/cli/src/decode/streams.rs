@@ -3,15 +3,11 @@
 //! A direction whose beginning was not captured, or of which segments are missing, is taken up
 //! again at the next segment that begins with a frame. The bytes in between are counted.
 
-use super::network::Ends;
-use super::network::Segment;
+use super::network::{Ends, Segment};
+use super::speech;
 use super::speech::Said;
-use super::speech::{self};
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_wire::tcp::COOKIE;
-use rgroups_wire::tcp::StreamDecoder;
-use rgroups_wire::tcp::StreamItem;
+use bytes::{Bytes, BytesMut};
+use rgroups_wire::tcp::{COOKIE, StreamDecoder, StreamItem};
 use std::collections::HashMap;
 
 /// A frame larger than this in a capture is garbage rather than a packet.

@@ -1,16 +1,9 @@
 //! What was decoded as JSON: the same tree as the text has, with names for its parts.
 
-use super::speech::Said;
-use super::speech::monitor_message;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::Flags;
-use rgroups_wire::Frame;
-use rgroups_wire::FrameBody;
-use rgroups_wire::Message;
+use super::speech::{Said, monitor_message};
 use rgroups_wire::show::meaning;
-use serde_json::Value;
-use serde_json::json;
+use rgroups_wire::{Address, Body, Flags, Frame, FrameBody, Message};
+use serde_json::{Value, json};
 
 /// How many levels of messages in messages are shown, as in the text form.
 const MAX_LEVELS: usize = 8;

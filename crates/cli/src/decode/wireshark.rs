@@ -2,16 +2,9 @@
 //! ids, header classes with their layouts, message types and flags. Nothing of them is written down
 //! a second time here.
 
-use rgroups_wire::Body;
-use rgroups_wire::Flags;
-use rgroups_wire::ProtId;
-use rgroups_wire::Version;
 use rgroups_wire::header::class;
-use rgroups_wire::layout::Field;
-use rgroups_wire::layout::Form;
-use rgroups_wire::layout::LAYOUTS;
-use rgroups_wire::layout::Names;
-use rgroups_wire::layout::When;
+use rgroups_wire::layout::{Field, Form, LAYOUTS, Names, When};
+use rgroups_wire::{Body, Flags, ProtId, Version};
 use std::fmt::Write;
 
 /// What does not depend on the tables: how they are read, and what is shown.
@@ -24,7 +17,7 @@ pub(crate) fn script() -> String {
 }
 
 fn tables() -> String {
-    let mut t = format!("local VERSION = 0x{:04x}\n", Version::OURS.0);
+    let mut t = format!("local VERSION = 0x{:04x}\n", Version::CURRENT.0);
     let protocols = ProtId::ALL.iter().map(|p| (i64::from(p.0), p.name().unwrap_or("?")));
     table(&mut t, "PROTOCOLS", protocols);
     table(&mut t, "CLASSES", class::ALL.iter().map(|(n, name)| (i64::from(*n), *name)));

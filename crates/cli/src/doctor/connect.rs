@@ -1,25 +1,14 @@
 //! Asking members over TCP: who listens at an address, and what they are.
 
-use super::talk::Heard;
-use super::talk::Voice;
+use super::talk::{Heard, Voice};
 use bytes::Bytes;
-use rgroups_wire::Encode;
-use rgroups_wire::IpAddress;
-use rgroups_wire::ProtId;
-use rgroups_wire::Version;
-use rgroups_wire::tcp::Handshake;
-use rgroups_wire::tcp::StreamDecoder;
-use rgroups_wire::tcp::StreamItem;
-use rgroups_wire::tcp::encode_frame_length;
-use rgroups_wire::tcp::encode_graceful_close;
-use std::io::ErrorKind;
-use std::io::Read;
-use std::io::Write;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::net::TcpStream;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups_wire::tcp::{
+    Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
+};
+use rgroups_wire::{Encode, IpAddress, ProtId, Version};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
 
 /// Connecting within a network takes less; beyond it nobody would want a member.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -69,7 +58,7 @@ fn one(to: SocketAddr, own: IpAddr, cluster: &str, time: Duration) -> There {
     let physical = SocketAddr::new(own, local.port());
     let voice = Voice::new(physical, cluster, ProtId::TCPPING);
     let request = voice.request(Some(to));
-    let handshake = Handshake { version: Version::OURS, peer: IpAddress::from(physical) };
+    let handshake = Handshake { version: Version::CURRENT, peer: IpAddress::from(physical) };
     let mut bytes = handshake.to_bytes().to_vec();
     encode_frame_length(request.len(), &mut bytes);
     bytes.extend_from_slice(&request);

@@ -1,8 +1,7 @@
 //! What the doctor found: one line each, with a remedy where there is something to do.
 
 use crate::output;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,22 +1,11 @@
 //! What the host gives: the address, the interface, packet size, buffers, ports.
 
-use super::finding::Finding;
-use super::finding::Kind;
-use super::settings::Settings;
-use super::settings::Transport;
+use super::finding::{Finding, Kind};
+use super::settings::{Settings, Transport};
 use crate::output::escaped;
-use rgroups::BindChoice;
-use rgroups::Config;
-use rgroups::Diagnose;
-use rgroups::NetInterface;
-use rgroups::interfaces;
-use socket2::Domain;
-use socket2::Socket;
-use socket2::Type;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use rgroups::{BindChoice, Config, Diagnose, NetInterface, interfaces};
+use socket2::{Domain, Socket, Type};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 /// Finds the address as a member does.
 pub(crate) fn bind(

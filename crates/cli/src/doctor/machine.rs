@@ -1,21 +1,12 @@
 //! What the machine gives a member: packets that come through to its ports, a clock without jumps,
 //! time to run.
 
-use super::finding::Finding;
-use super::finding::Kind;
-use super::settings::Settings;
-use super::settings::Transport;
+use super::finding::{Finding, Kind};
+use super::settings::{Settings, Transport};
 use rgroups::BindChoice;
-use std::io::ErrorKind;
-use std::io::Read;
-use std::io::Write;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::TcpStream;
-use std::net::UdpSocket;
-use std::time::Duration;
-use std::time::Instant;
-use std::time::SystemTime;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::time::{Duration, Instant, SystemTime};
 
 /// What is sent to ourselves: nothing that a member would take for one of its own.
 const MARK: &[u8] = b"rgroups doctor";

@@ -13,19 +13,13 @@ use crate::args::DoctorArgs;
 use crate::failure::Failure;
 use crate::output::escaped;
 use connect::There;
-use finding::Finding;
-use finding::Findings;
-use finding::Kind;
-use rgroups::BindChoice;
-use rgroups::Config;
+use finding::{Finding, Findings, Kind};
+use rgroups::{BindChoice, Config};
 use rgroups_wire::Version;
-use settings::Settings;
-use settings::Transport;
+use settings::{Settings, Transport};
 use std::net::SocketAddr;
 use std::time::Duration;
-use talk::Heard;
-use talk::Peer;
-use talk::Traffic;
+use talk::{Heard, Peer, Traffic};
 
 /// Exit code when something does not work.
 const FOUND_SOMETHING: u8 = 6;
@@ -157,7 +151,7 @@ fn over_tcp(
                 let remedy = format!(
                     "a member of another version than {} does so, and so does a program that is \
                      no member; see its log",
-                    Version::OURS
+                    Version::CURRENT
                 );
                 let kind = if taken.contains(&to) { Kind::Warn } else { Kind::Fail };
                 found.add(Finding::new(kind, "versions", text).remedy(remedy).jgrp("JGRP000010"));
@@ -203,7 +197,7 @@ fn tell(heard: &Heard, how: &str, cluster: Option<&str>, found: &mut Findings) {
         let text = format!(
             "version {}, ours is {}: {}; members of them and we do not hear each other",
             Version(*version),
-            Version::OURS,
+            Version::CURRENT,
             from(traffic)
         );
         let remedy = "bring all members to one minor version, or give them a group of their own";
@@ -262,7 +256,7 @@ fn report(settings: &Settings, found: &Findings) -> String {
     format!(
         "rgroups {} (speaks JGroups {}), {} {} {}\n\n{}\n{}\n\n{}",
         env!("CARGO_PKG_VERSION"),
-        Version::OURS,
+        Version::CURRENT,
         std::env::consts::OS,
         std::env::consts::ARCH,
         kernel.trim(),

@@ -1,23 +1,15 @@
 //! The multicast test, and what is heard of a group in the meantime.
 
-use super::finding::Finding;
-use super::finding::Kind;
+use super::finding::{Finding, Kind};
 use super::settings::Settings;
-use super::talk::Heard;
-use super::talk::Voice;
+use super::talk::{Heard, Voice};
 use bytes::Bytes;
 use rgroups::BindChoice;
 use rgroups_wire::ProtId;
-use socket2::Domain;
-use socket2::Protocol;
-use socket2::Socket;
-use socket2::Type;
+use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
-use std::time::Duration;
-use std::time::Instant;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
 
 /// Probes of the test.
 const PROBES: usize = 20;

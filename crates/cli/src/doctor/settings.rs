@@ -1,11 +1,7 @@
 //! What a configuration says about the network, as far as the doctor looks at it.
 
-use rgroups::Config;
-use rgroups::Setting;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use rgroups::{Config, Setting};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
 /// The effective values.
@@ -90,7 +86,7 @@ impl Settings {
     pub(crate) fn initial_hosts(&self) -> Vec<SocketAddr> {
         let hosts = self.text("TCPPING", "initial_hosts").unwrap_or_default();
         let range: u16 = self.value("TCPPING", "port_range").unwrap_or(0);
-        let hosts = hosts.split(',').filter_map(|h| h.trim().parse::<SocketAddr>().ok());
+        let hosts = hosts.split(',').filter_map(|h| h.trim().to_socket_addrs().ok()).flatten();
         let with_range = |h: SocketAddr| {
             (h.port()..=h.port().saturating_add(range)).map(move |p| SocketAddr::new(h.ip(), p))
         };

@@ -4,27 +4,13 @@
 //! identity in it sorts behind all others: nobody elects it.
 
 use bytes::Bytes;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::Encode;
-use rgroups_wire::Flags;
-use rgroups_wire::Frame;
-use rgroups_wire::FrameBody;
-use rgroups_wire::Header;
-use rgroups_wire::IpAddress;
-use rgroups_wire::Message;
-use rgroups_wire::PingData;
-use rgroups_wire::ProtId;
-use rgroups_wire::Reader;
-use rgroups_wire::Uuid;
-use rgroups_wire::Version;
 use rgroups_wire::error::DecodeErrorKind;
-use rgroups_wire::header::PingHeader;
-use rgroups_wire::header::PingKind;
-use rgroups_wire::header::Rtt;
-use rgroups_wire::header::TpHeader;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_wire::header::{PingHeader, PingKind, Rtt, TpHeader};
+use rgroups_wire::{
+    Address, Body, Encode, Flags, Frame, FrameBody, Header, IpAddress, Message, PingData, ProtId,
+    Reader, Uuid, Version,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// Whom we speak as.
@@ -39,9 +25,7 @@ pub(crate) struct Voice {
 impl Voice {
     /// A fresh identity: the highest there can be, with a random second half.
     pub(crate) fn new(physical: SocketAddr, cluster: &str, protocol: ProtId) -> Self {
-        use std::hash::BuildHasher;
-        use std::hash::Hasher;
-        use std::hash::RandomState;
+        use std::hash::{BuildHasher, Hasher, RandomState};
         // The standard library's random keys: good enough for not being somebody else.
         let random = RandomState::new().build_hasher().finish();
         let identity = Uuid::new(i64::MAX as u64, random);
@@ -77,7 +61,7 @@ impl Voice {
             .with_header(self.protocol, Header::Ping(header))
             .with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt: Rtt::None }));
         let body = FrameBody::Single(message);
-        Frame { version: Version::OURS, multicast: to.is_none(), body }.to_bytes()
+        Frame { version: Version::CURRENT, multicast: to.is_none(), body }.to_bytes()
     }
 }
 

@@ -2,12 +2,8 @@
 
 use crate::failure::Failure;
 use crate::output;
-use rustix::process::Pid;
-use rustix::process::Signal;
-use rustix::process::kill_process;
-use rustix::process::kill_process_group;
-use std::io::ErrorKind;
-use std::io::IsTerminal;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use std::io::{ErrorKind, IsTerminal};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;

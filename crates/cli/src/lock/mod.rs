@@ -3,20 +3,11 @@
 mod child;
 mod run;
 
-use crate::args::LockAction;
-use crate::args::LockArgs;
-use crate::args::LockShowArgs;
+use crate::args::{LockAction, LockArgs, LockShowArgs};
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Channel;
-use rgroups::Diagnose;
-use rgroups::LockError;
-use rgroups::LockHolder;
-use rgroups::LockStatus;
+use crate::signals::{Signals, leave};
+use crate::{join, members, output};
+use rgroups::{Channel, Diagnose, LockError, LockHolder, LockStatus};
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,21 +1,12 @@
 //! `lock run`: a command that runs while the lock is had, and not longer.
 
-use super::child::Child;
-use super::child::Ended;
-use super::failed;
-use super::in_words;
+use super::child::{Child, Ended};
+use super::{failed, in_words};
 use crate::args::LockRunArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::output;
-use crate::signals::Signals;
-use crate::signals::leave;
-use rgroups::Channel;
-use rgroups::Diagnose;
-use rgroups::LockError;
-use rgroups::LockGuard;
-use rgroups::LockLoss;
+use crate::signals::{Signals, leave};
+use crate::{join, members, output};
+use rgroups::{Channel, Diagnose, LockError, LockGuard, LockLoss};
 use std::time::Duration;
 
 /// The lock was not obtained: not in time, or it cannot be.

@@ -1,7 +1,6 @@
 //! Answers of diagnostics handlers, taken apart as far as they have a form.
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 /// An answer.

@@ -9,13 +9,9 @@ use crate::output;
 use answer::Answer;
 use ask::Question;
 use serde_json::json;
-use sha1::Digest;
-use sha1::Sha1;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use sha1::{Digest, Sha1};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The group of JGroups' diagnostics handlers.
 const GROUP: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 75, 75));

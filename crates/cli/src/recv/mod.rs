@@ -2,7 +2,7 @@
 //!
 //! A message is acknowledged when the next event is requested, so events are requested only after
 //! the previous ones have been written. See
-//! `docs/decisions/062-send-and-recv-confirm-end-to-end.md`.
+//! `docs/internals/decisions/062-send-and-recv-confirm-end-to-end.md`.
 
 mod pace;
 mod printer;
@@ -10,27 +10,18 @@ mod sink;
 mod stop;
 
 use crate::args::RecvArgs;
-use crate::confirmation;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
 use crate::totals::Totals;
+use crate::{confirmation, join, output};
 use bytes::Bytes;
 use pace::Pace;
 use printer::Printer;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups::{Address, Channel, Event, Events, Message};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
-use stop::Reason;
-use stop::Stop;
-use tokio::time::Instant;
-use tokio::time::timeout_at;
+use stop::{Reason, Stop};
+use tokio::time::{Instant, timeout_at};
 
 /// The largest number of events that are written together.
 const BATCH: usize = 256;

@@ -4,9 +4,7 @@ use crate::args::RecvArgs;
 use crate::failure::Failure;
 use crate::signals::Signals;
 use std::time::Duration;
-use tokio::time::Instant;
-use tokio::time::sleep;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long a write may still take once the command has been told to stop.
 const WRITE_GRACE: Duration = Duration::from_secs(2);

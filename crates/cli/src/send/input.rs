@@ -4,10 +4,7 @@ use crate::args::SendArgs;
 use crate::failure::Failure;
 use bytes::Bytes;
 use std::ops::Range;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
-use tokio::io::Split;
-use tokio::io::Stdin;
+use tokio::io::{AsyncBufReadExt, BufReader, Split, Stdin};
 
 /// Payloads that are still to be sent.
 pub(super) enum Input {

@@ -1,6 +1,6 @@
 //! `send`: transmits lines, a file or generated messages, and reports which members have them.
 //!
-//! The design is described in `docs/decisions/062-send-and-recv-confirm-end-to-end.md`.
+//! The design is described in `docs/internals/decisions/062-send-and-recv-confirm-end-to-end.md`.
 
 mod input;
 mod recipients;
@@ -9,15 +9,11 @@ mod tracker;
 
 use crate::args::SendArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::members;
-use crate::signals::Signals;
-use crate::signals::leave;
+use crate::signals::{Signals, leave};
 use crate::totals::Totals;
+use crate::{join, members};
 use input::Input;
-use rgroups::Channel;
-use rgroups::Message;
-use rgroups::SendError;
+use rgroups::{Channel, Message, SendError};
 use std::time::Instant;
 use summary::Summary;
 use tracker::Tracker;

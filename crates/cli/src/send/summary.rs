@@ -4,8 +4,7 @@ use super::recipients::Status;
 use super::tracker::MemberReport;
 use crate::output;
 use crate::totals::Totals;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The totals of a transfer and the status of each recipient.

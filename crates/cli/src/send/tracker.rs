@@ -1,34 +1,20 @@
 //! Requests confirmations and follows view changes while a transfer runs.
 
 use super::input::Input;
-use super::recipients::Answer;
-use super::recipients::Recipients;
-use super::recipients::Status;
+use super::recipients::{Answer, Recipients, Status};
 use crate::args::SendArgs;
-use crate::confirmation;
 use crate::failure::Failure;
-use crate::members;
-use crate::output;
-use rgroups::AckOptions;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Message;
-use rgroups::SendError;
-use rgroups::SyncLevel;
-use rgroups::SyncOutcome;
-use rgroups::View;
-use rgroups::Views;
+use crate::{confirmation, members, output};
+use rgroups::{
+    AckOptions, Address, Channel, Message, SendError, SyncLevel, SyncOutcome, View, Views,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio::time::MissedTickBehavior;
-use tokio::time::timeout_at;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 /// Confirmation is requested whenever no message has been sent for this long, so that a receiver
 /// can confirm and leave while the sender still waits for input.

@@ -3,10 +3,8 @@
 use super::output;
 use crate::failure::Failure;
 use rgroups_sim::oracle::floors::Floors;
-use rgroups_sim::oracle::tally::Counts;
-use rgroups_sim::oracle::tally::Tally;
-use serde_json::Value;
-use serde_json::json;
+use rgroups_sim::oracle::tally::{Counts, Tally};
+use serde_json::{Value, json};
 use std::path::Path;
 
 /// Reads the file given to `--floors`.
@@ -24,7 +22,7 @@ pub(super) fn report(tally: &Tally, floors: Option<&Floors>, json: bool) -> bool
         output::object("checks", json!({"invariants": invariants, "missed_floors": missed}));
     } else {
         output::line(
-            "invariant     checked   exempted  limits in docs/guarantees.md (needed/cases)",
+            "invariant     checked   exempted  limits in docs/reference/guarantees.md (needed/cases)",
         );
         tally.rows().into_iter().for_each(|(i, c)| output::line(&row(i, c)));
         missed.iter().for_each(|m| output::line(m));

@@ -1,13 +1,8 @@
 //! What seeds went through, and what none of them did.
 
 use super::output;
-use rgroups_sim::coverage::Change;
-use rgroups_sim::coverage::Coverage;
-use rgroups_sim::coverage::Fate;
-use rgroups_sim::coverage::Order;
-use rgroups_sim::coverage::Row;
-use serde_json::Value;
-use serde_json::json;
+use rgroups_sim::coverage::{Change, Coverage, Fate, Order, Row};
+use serde_json::{Value, json};
 
 /// Always what is missing; with `whole`, or as JSON, the tables too.
 pub(super) fn report(c: &Coverage, whole: bool, json: bool) {

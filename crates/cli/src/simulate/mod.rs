@@ -6,30 +6,16 @@ mod replay;
 mod scale;
 mod small;
 
-use crate::args::SimAction;
-use crate::args::SimArgs;
-use crate::args::SimShape;
+use crate::args::{SimAction, SimArgs, SimShape};
 use crate::failure::Failure;
 use crate::output;
-use rgroups_sim::explore::Found;
-use rgroups_sim::explore::Limits;
-use rgroups_sim::explore::Situation;
-use rgroups_sim::explore::Victim;
-use rgroups_sim::explore::{self};
-use rgroups_sim::script;
-use rgroups_sim::swarm::Feature;
-use rgroups_sim::swarm::Generator;
-use rgroups_sim::swarm::Outcome;
-use rgroups_sim::swarm::Profile;
-use rgroups_sim::swarm::Selection;
-use rgroups_sim::swarm::Tasks;
-use rgroups_sim::swarm::{self};
+use rgroups_sim::explore::{Found, Limits, Situation, Victim};
+use rgroups_sim::swarm::{Feature, Generator, Outcome, Profile, Selection, Tasks};
+use rgroups_sim::{explore, script, swarm};
 use serde_json::json;
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 /// Progress is told each time so many seeds are done.
 const TELL_EVERY: u64 = 100;
@@ -103,6 +89,7 @@ fn generator(shape: &SimShape) -> Result<Generator, Failure> {
         (Feature::Locks, shape.locks),
         (Feature::Maps, shape.maps),
         (Feature::Rows, shape.rows),
+        (Feature::Names, shape.names),
         (Feature::Flags, shape.flags),
         (Feature::Payloads, shape.payloads),
         (Feature::Cascades, shape.cascades),

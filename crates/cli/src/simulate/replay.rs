@@ -1,13 +1,8 @@
 //! `sim replay`.
 
-use super::Failure;
-use super::output;
-use super::report;
-use rgroups_sim::swarm::Configuration;
-use rgroups_sim::swarm::Generator;
-use rgroups_sim::swarm::Selection;
-use rgroups_sim::swarm::Tasks;
-use rgroups_sim::swarm::{self};
+use super::{Failure, output, report};
+use rgroups_sim::swarm;
+use rgroups_sim::swarm::{Configuration, Generator, Selection, Tasks};
 use serde_json::json;
 use std::path::Path;
 

@@ -1,11 +1,9 @@
 //! `sim scale`: tables for people (and documents), or objects.
 
 use super::output;
-use rgroups_sim::scale::Measured;
-use rgroups_sim::scale::Medium;
-use rgroups_sim::scale::{self};
-use serde_json::Value;
-use serde_json::json;
+use rgroups_sim::scale;
+use rgroups_sim::scale::{Measured, Medium};
+use serde_json::{Value, json};
 
 /// Exit code 6: a group did not come together.
 pub(super) fn run(sizes: &[usize], medium: Medium, kinds: bool, json: bool) -> u8 {

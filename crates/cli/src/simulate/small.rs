@@ -1,9 +1,8 @@
 //! `sim shrink`.
 
-use super::Failure;
-use super::output;
+use super::{Failure, output};
+use rgroups_sim::swarm;
 use rgroups_sim::swarm::Task;
-use rgroups_sim::swarm::{self};
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,18 +1,13 @@
 //! The control socket between `up` and `up-ctl`: one line of JSON each way per connection.
 
-use crate::args::UpAction;
-use crate::args::UpCtlArgs;
+use crate::args::{UpAction, UpCtlArgs};
 use crate::failure::Failure;
 use crate::output;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 /// A request may take this long: `partition` and `heal` wait for the views.

@@ -1,24 +1,16 @@
 //! Where a member runs: in a process of its own, or as a task of this one.
 
-use super::Order;
-use super::Report;
-use super::member::Member;
-use super::member::serve;
-use crate::args::StackArgs;
-use crate::args::Transport;
+use super::member::{Member, serve};
+use super::{Order, Report};
+use crate::args::{StackArgs, Transport};
 use crate::failure::Failure;
 use crate::join;
-use rustix::process::Pid;
-use rustix::process::Signal;
-use rustix::process::kill_process;
-use std::net::SocketAddr;
+use rgroups::Endpoint;
+use rustix::process::{Pid, Signal, kill_process};
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
-use tokio::process::Child;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -27,7 +19,7 @@ use tokio::task::JoinHandle;
 pub(crate) struct Shape {
     pub(crate) cluster: String,
     pub(crate) transport: Transport,
-    pub(crate) hosts: Vec<SocketAddr>,
+    pub(crate) hosts: Vec<Endpoint>,
     pub(crate) stack: StackArgs,
     pub(crate) every: Duration,
 }

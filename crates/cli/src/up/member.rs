@@ -1,24 +1,14 @@
 //! One member: joins, multicasts at a steady pace, reports what it sees, obeys orders.
 
-use super::Order;
-use super::Report;
-use super::SeenView;
+use super::{Order, Report, SeenView};
 use crate::args::UpMemberArgs;
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
 use crate::signals::Signals;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use rgroups::View;
+use crate::{join, output};
+use rgroups::{Channel, Config, Event, Events, Message, View};
 use std::net::SocketAddr;
-use std::time::Duration;
-use std::time::Instant;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc;
 
 /// How often the traffic counters are reported.

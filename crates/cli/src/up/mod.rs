@@ -6,8 +6,7 @@ pub(crate) mod host;
 pub(crate) mod member;
 pub(crate) mod parent;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// What a member is told.

@@ -1,7 +1,6 @@
 //! The classes, what a behaviour is, and those of membership.
 
-use Shown::By;
-use Shown::InPart;
+use Shown::{By, InPart};
 
 /// What shows a behaviour.
 #[derive(Clone, Copy)]

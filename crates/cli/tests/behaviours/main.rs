@@ -1,5 +1,5 @@
 //! The behaviours that the group keeps in bad circumstances, each with the tests and scenarios that
-//! show it, as a table in `docs/behaviours.md`.
+//! show it, as a table in `docs/reference/behaviours.md`.
 //!
 //! A test of the table is a function of that name among the tests of any crate, a scenario is a file
 //! of that name in `crates/sim/tests/scenarios`. They run where they are; here is checked that they
@@ -14,9 +14,7 @@ mod rpc;
 mod shared;
 mod sources;
 
-use catalogue::Behaviour;
-use catalogue::Class;
-use catalogue::Shown;
+use catalogue::{Behaviour, Class, Shown};
 use sources::Sources;
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -96,11 +94,14 @@ fn whatever_is_not_shown_by_anything_says_why() {
 
 #[test]
 fn the_page_is_the_table() {
-    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/behaviours.md");
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/behaviours.md");
     let text = render(&catalogue::CLASSES, &Sources::read());
     if std::env::var_os("RGROUPS_REWRITE").is_some() {
         std::fs::write(&page, &text).expect("docs/ can be written to");
     }
     let written = std::fs::read_to_string(&page).expect("the page is there");
-    assert!(written == text, "docs/behaviours.md is not the table; RGROUPS_REWRITE=1 writes it");
+    assert!(
+        written == text,
+        "docs/reference/behaviours.md is not the table; RGROUPS_REWRITE=1 writes it"
+    );
 }

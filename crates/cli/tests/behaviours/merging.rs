@@ -1,9 +1,7 @@
 //! Merges, state transfer and stability.
 
-use crate::catalogue::Behaviour;
-use crate::catalogue::Shown::By;
-use crate::catalogue::Shown::InPart;
-use crate::catalogue::row;
+use crate::catalogue::Shown::{By, InPart};
+use crate::catalogue::{Behaviour, row};
 
 pub(crate) const MERGE: &[Behaviour] = &[
     row(

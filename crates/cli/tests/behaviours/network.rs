@@ -1,10 +1,7 @@
 //! Concurrency, discovery and the network around the group.
 
-use crate::catalogue::Behaviour;
-use crate::catalogue::Shown::By;
-use crate::catalogue::Shown::InPart;
-use crate::catalogue::Shown::Missing;
-use crate::catalogue::row;
+use crate::catalogue::Shown::{By, InPart, Missing};
+use crate::catalogue::{Behaviour, row};
 
 pub(crate) const CONCURRENCY: &[Behaviour] = &[
     row(

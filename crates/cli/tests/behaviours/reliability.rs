@@ -1,9 +1,7 @@
 //! Reliability of messages.
 
-use crate::catalogue::Behaviour;
-use crate::catalogue::Shown::By;
-use crate::catalogue::Shown::InPart;
-use crate::catalogue::row;
+use crate::catalogue::Shown::{By, InPart};
+use crate::catalogue::{Behaviour, row};
 
 pub(crate) const RELIABILITY: &[Behaviour] = &[
     row(
@@ -107,7 +105,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         "garbage harms its own connection only and costs no memory",
         By(&[
             "r14_garbage_from_strangers_changes_nothing",
-            "mutated_vectors_neither_panic_nor_take_more_memory_than_their_bytes_justify",
+            "mutated_vectors_decode_within_the_memory_bound",
             "garbage_closes_its_own_connection_only",
             "a_frame_of_absurd_length_closes_the_connection_without_allocation",
             "who_does_not_say_who_it_is_within_a_second_is_closed",
@@ -173,7 +171,7 @@ pub(crate) const RELIABILITY: &[Behaviour] = &[
         InPart(
             &[
                 "views_after_the_first_travel_as_differences",
-                "a_report_of_a_hundred_on_nothing_stays_below_600_bytes",
+                "full_report_of_100_members_fits_in_600_bytes",
                 "a_message_that_fits_in_no_datagram_is_refused",
                 "a_datagram_is_at_most_as_large_as_udp_allows",
             ],

@@ -1,8 +1,7 @@
 //! Calls of methods.
 
-use crate::catalogue::Behaviour;
 use crate::catalogue::Shown::By;
-use crate::catalogue::row;
+use crate::catalogue::{Behaviour, row};
 
 pub(crate) const CALLS: &[Behaviour] = &[
     row(

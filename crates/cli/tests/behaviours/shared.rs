@@ -1,8 +1,7 @@
 //! What members share: locks, counters, and one order.
 
-use crate::catalogue::Behaviour;
 use crate::catalogue::Shown::By;
-use crate::catalogue::row;
+use crate::catalogue::{Behaviour, row};
 
 pub(crate) const LOCKS: &[Behaviour] = &[
     row(

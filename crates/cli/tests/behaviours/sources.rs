@@ -1,9 +1,7 @@
 //! Which tests and scenarios there are, found in the sources.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 /// How many lines above a test its attribute is at most.
 const ATTRIBUTES: usize = 4;

@@ -2,12 +2,8 @@
 
 use crate::common;
 
-use common::Ended;
-use common::PATIENCE;
-use common::Proc;
-use common::run;
-use serde_json::Value;
-use serde_json::json;
+use common::{Ended, PATIENCE, Proc, run};
+use serde_json::{Value, json};
 
 fn bench(args: &[&str]) -> Ended {
     Proc::start(&[&["--json", "bench"], args].concat()).end(PATIENCE * 2)

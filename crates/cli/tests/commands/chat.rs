@@ -2,12 +2,9 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Net, PATIENCE, Proc};
 use serde_json::Value;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const JOIN_WITHIN: Duration = Duration::from_secs(1);
 const NOTICE_WITHIN: Duration = Duration::from_secs(2);

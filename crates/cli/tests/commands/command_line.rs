@@ -2,10 +2,7 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::run;
+use common::{Net, PATIENCE, Proc, run};
 
 #[test]
 fn wrong_usage_exits_with_2() {

@@ -2,10 +2,7 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Ended, Net, PATIENCE, Proc};
 
 fn start(net: &Net, name: &str, more: &[&str]) -> Proc {
     let mut args = vec!["--json", "counter", "tickets"];

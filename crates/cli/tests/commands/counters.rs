@@ -1,4 +1,4 @@
-//! Every counter and gauge is in the table of docs/counters.md, and can be read by its name there,
+//! Every counter and gauge is in the table of docs/reference/metrics.md, and can be read by its name there,
 //! from a program and from the command line.
 
 #[allow(dead_code, reason = "the texts of the requirements are for their own test")]
@@ -6,19 +6,11 @@
 mod catalogue;
 use crate::common;
 
-use common::PATIENCE;
-use common::Proc;
-use common::run;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Events;
-use rgroups::Inspection;
-use rgroups::Message;
-use rgroups::block_on;
+use common::{PATIENCE, Proc, run};
+use rgroups::{Channel, Config, Events, Inspection, Message, block_on};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
 /// Two stacks that together have every layer.
@@ -45,7 +37,7 @@ const WITHOUT: &[&str] = &[
     "S4-2", "S4-3", "S4-4", "S4-6", "S4-7", "S4-8", "S4-9", "S4-10",
 ];
 
-const PAGE: &str = include_str!("../../../../docs/counters.md");
+const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 /// A row: layers (or an operation), name, requirements.
 struct Row {
@@ -78,7 +70,7 @@ fn rows(heading: &str) -> Vec<Row> {
             _ => inside = false,
         }
     }
-    assert!(!rows.is_empty(), "docs/counters.md has a table of {heading}");
+    assert!(!rows.is_empty(), "docs/reference/metrics.md has a table of {heading}");
     rows
 }
 
@@ -169,9 +161,9 @@ fn every_counter_is_in_the_table_and_every_row_is_a_counter() {
         .flat_map(|r| r.layers.iter().map(|l| ((*l).to_owned(), r.name.to_owned())))
         .collect();
     let missing: Vec<_> = there.difference(&listed).map(|(l, n)| format!("{l} {n}")).collect();
-    assert!(missing.is_empty(), "not in docs/counters.md:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "not in docs/reference/metrics.md:\n{}", missing.join("\n"));
     let gone: Vec<_> = listed.difference(&there).map(|(l, n)| format!("{l} {n}")).collect();
-    assert!(gone.is_empty(), "in docs/counters.md only:\n{}", gone.join("\n"));
+    assert!(gone.is_empty(), "in docs/reference/metrics.md only:\n{}", gone.join("\n"));
 }
 
 #[test]

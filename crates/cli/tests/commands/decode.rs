@@ -1,16 +1,9 @@
 //! `decode`: live captures of JGroups members, and forged ones for what those do not have.
 
-use crate::common;
-use crate::forge;
+use crate::{common, forge};
 
-use common::Ended;
-use common::run;
-use forge::File;
-use forge::datagram;
-use forge::fragment6;
-use forge::segment;
-use forge::tcp;
-use forge::udp;
+use common::{Ended, run};
+use forge::{File, datagram, fragment6, segment, tcp, udp};
 use serde_json::Value;
 use std::path::PathBuf;
 

@@ -1,29 +1,21 @@
 //! `doctor` finds the fault: on the loopback interface with forged traffic, and in networks of
 //! their own where something is broken.
 
-use crate::common;
-use crate::forge;
+use crate::{common, forge};
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::run;
+use common::{Ended, Net, PATIENCE, run};
 use serde_json::Value;
-use std::net::Ipv4Addr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 8, 8, 8);
 
 fn port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    33_000 + (std::process::id() % 100) as u16 * 20 + NEXT.fetch_add(2, Ordering::Relaxed)
+    36_000 + (std::process::id() % 100) as u16 * 20 + NEXT.fetch_add(2, Ordering::Relaxed)
 }
 
 /// A doctor that looks at the loopback interface and this port of the group.

@@ -4,20 +4,13 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::names;
+use common::{Ended, Net, PATIENCE, Proc, names};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::Child;
-use std::process::Command;
-use std::process::Stdio;
-use std::time::Duration;
-use std::time::Instant;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 /// Excludes a stopped member, and merges it back, within seconds.
 const FAST: [&str; 4] = [

@@ -7,19 +7,10 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::names;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::block_on;
+use common::{Ended, Net, PATIENCE, Proc, names};
+use rgroups::{Channel, Config, Event, Message, block_on};
 use serde_json::Value;
-use std::net::SocketAddr;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 const MB: u64 = 1_000_000;
@@ -224,7 +215,7 @@ fn tcp_connections_that_break_lose_nothing() {
     let places: [SocketAddr; 2] = [place(&listeners[0]), place(&listeners[1])];
     drop(listeners);
     let join = |name: &str, at: SocketAddr| {
-        let config = Config::tcp(places)
+        let config = Config::tcp(places.map(Into::into))
             .set("TCP", "bind_addr", "127.0.0.1")
             .and_then(|c| c.set("TCP", "bind_port", &at.port().to_string()))
             .and_then(|c| c.set("TCPPING", "port_range", "0"))

@@ -1,25 +1,14 @@
 //! Capture files made by hand, of raw IP packets.
 
 use bytes::Bytes;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::Encode;
-use rgroups_wire::Frame;
-use rgroups_wire::FrameBody;
-use rgroups_wire::Header;
-use rgroups_wire::IpAddress;
-use rgroups_wire::Message;
-use rgroups_wire::ProtId;
-use rgroups_wire::Uuid;
-use rgroups_wire::Version;
-use rgroups_wire::header::Rtt;
-use rgroups_wire::header::TpHeader;
-use rgroups_wire::tcp::Handshake;
-use rgroups_wire::tcp::encode_frame_length;
+use rgroups_wire::header::{Rtt, TpHeader};
+use rgroups_wire::tcp::{Handshake, encode_frame_length};
+use rgroups_wire::{
+    Address, Body, Encode, Frame, FrameBody, Header, IpAddress, Message, ProtId, Uuid, Version,
+};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A file that is removed at the end.
 #[derive(Debug)]
@@ -120,7 +109,7 @@ pub(crate) fn multicast(cluster: &str, payload: &[u8]) -> Vec<u8> {
     };
     let message = message.with_header(ProtId::TP, Header::Tp(TpHeader { cluster, rtt: Rtt::None }));
     let body = FrameBody::Single(message);
-    Frame { version: Version::OURS, multicast: true, body }.to_bytes().to_vec()
+    Frame { version: Version::CURRENT, multicast: true, body }.to_bytes().to_vec()
 }
 
 /// A packet with its length in front.
@@ -134,7 +123,7 @@ pub(crate) fn frame(packet: &[u8]) -> Vec<u8> {
 /// A handshake and frames.
 pub(crate) fn stream(packets: &[Vec<u8>]) -> Vec<u8> {
     let peer = IpAddress::from(SocketAddr::from(([10, 0, 0, 1], 7800)));
-    let mut bytes = Handshake { version: Version::OURS, peer }.to_bytes().to_vec();
+    let mut bytes = Handshake { version: Version::CURRENT, peer }.to_bytes().to_vec();
     packets.iter().for_each(|p| bytes.extend(frame(p)));
     bytes
 }

@@ -2,11 +2,8 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use std::time::Duration;
-use std::time::Instant;
+use common::{Net, PATIENCE, Proc};
+use std::time::{Duration, Instant};
 
 /// Of one core, for each member.
 const SHARE: f64 = 0.002;

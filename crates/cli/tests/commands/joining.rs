@@ -2,9 +2,7 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Net, PATIENCE, Proc};
 
 #[test]
 fn a_first_member_says_whom_it_looked_for() {

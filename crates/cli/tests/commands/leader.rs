@@ -2,9 +2,7 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Net, PATIENCE, Proc};
 use serde_json::Value;
 
 fn leads(v: &Value, who: &str, me: bool) -> bool {

@@ -2,14 +2,10 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Ended, Net, PATIENCE, Proc};
 use serde_json::Value;
 use std::process::Command;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Says its token, and goes on until it reads a line, which is its exit code.
 const HOLDS: &str = r#"echo "{\"token\": $RGROUPS_LOCK_TOKEN, \"lock\": \"$RGROUPS_LOCK\"}"

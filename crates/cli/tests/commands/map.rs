@@ -2,11 +2,8 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use serde_json::Value;
-use serde_json::json;
+use common::{Ended, Net, PATIENCE};
+use serde_json::{Value, json};
 
 fn run(net: &Net, words: &[&str]) -> Ended {
     let members = ["--members", "2"];

@@ -2,18 +2,11 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::run;
+use common::{Ended, Net, PATIENCE, Proc, run};
 use serde_json::Value;
 use std::io::Write;
-use std::process::Child;
-use std::process::Command;
-use std::process::Stdio;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
 /// A port for questions that no other test uses.

@@ -2,10 +2,7 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
+use common::{Ended, Net, PATIENCE, Proc};
 use serde_json::Value;
 
 /// The rows of a request, by member.

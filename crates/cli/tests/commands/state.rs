@@ -2,8 +2,7 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
+use common::{Net, PATIENCE};
 use std::path::PathBuf;
 
 const PROTOCOLS: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];

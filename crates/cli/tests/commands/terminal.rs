@@ -1,14 +1,9 @@
 //! What a person at a terminal sees: commands end when told to.
 #![cfg(unix)]
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::process::Child;
-use std::process::Command;
-use std::process::ExitStatus;
-use std::process::Stdio;
-use std::time::Duration;
-use std::time::Instant;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 
 /// A member alone in its group, with standard input that stays open and silent.
 fn chat(mcast_port: &str) -> Child {

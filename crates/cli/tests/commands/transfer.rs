@@ -2,10 +2,7 @@
 
 use crate::common;
 
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::names;
+use common::{Net, PATIENCE, Proc, names};
 use serde_json::Value;
 use std::time::Duration;
 

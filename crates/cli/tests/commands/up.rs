@@ -2,15 +2,10 @@
 
 use crate::common;
 
-use common::Ended;
-use common::Net;
-use common::PATIENCE;
-use common::Proc;
-use common::names;
+use common::{Ended, Net, PATIENCE, Proc, names};
 use serde_json::Value;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A running `up` whose control socket is in a folder of its own.
 struct Up {

@@ -1,12 +1,9 @@
 //! What a member says on standard error about what it receives.
 
-use crate::common;
-use crate::forge;
+use crate::{common, forge};
 
-use common::Net;
-use common::PATIENCE;
-use std::net::Ipv4Addr;
-use std::net::UdpSocket;
+use common::{Net, PATIENCE};
+use std::net::{Ipv4Addr, UdpSocket};
 
 /// Multicasts a packet to the members of a network, as often as given.
 fn multicast(net: &Net, packet: &[u8], times: usize) {

@@ -1,23 +1,11 @@
 //! Calls of methods between an `RpcDispatcher` of JGroups and ours: every kind of value, null and
 //! exceptions, each way.
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions};
 use crate::world::World;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Events;
-use rgroups::ObjectValue;
-use rgroups::block_on;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::JavaClass;
-use rgroups::rpc::RpcError;
-use rgroups::rpc::ValueCall;
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, JavaClass, RpcError, ValueCall};
+use rgroups::{Address, Channel, Config, Events, ObjectValue, block_on};
 
 /// A Java member "J" with a dispatcher and one of ours, "R", in one view.
 struct Pair {
@@ -34,11 +22,7 @@ fn no_such_arguments() -> String {
 
 /// The same methods as `Caller.java` has.
 fn ours(channel: &Channel) -> Dispatcher {
-    use ObjectValue::ByteArray;
-    use ObjectValue::Int;
-    use ObjectValue::Long;
-    use ObjectValue::Null;
-    use ObjectValue::Str;
+    use ObjectValue::{ByteArray, Int, Long, Null, Str};
     Dispatcher::builder(channel)
         .handle_values("add", |_: Caller, args: Vec<ObjectValue>| async move {
             match args[..] {

@@ -1,14 +1,10 @@
 //! COUNTER between a `CounterService` of JGroups and ours: everything that both add is there, whoever
 //! is coordinator, and it is still there when the coordinator has left.
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions};
 use crate::world::World;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
+use rgroups::{Channel, Config, block_on};
 
 const EACH: i64 = 10_000;
 

@@ -1,17 +1,10 @@
 //! A protocol that hears nothing of some members, as JGroups' DISCARD does of those it ignores.
 
 use rgroups::Address;
-use rgroups::core::Batch;
-use rgroups::core::Cx;
-use rgroups::core::Uuid;
-use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::stack::protocol::Interests;
-use rgroups::core::stack::protocol::Protocol;
-use rgroups::core::stack::protocol::Spec;
-use rgroups::core::stack::protocol::Traffic;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::PoisonError;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::stack::protocol::{Interests, Protocol, Spec, Traffic};
+use rgroups_core::{Batch, Cx, Uuid};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Who is not heard. Clones share it.
 #[derive(Clone, Debug, Default)]

@@ -1,20 +1,13 @@
 //! A `ReplicatedHashMap` of JGroups and our map in one group of two members of each kind: states, every
 //! change, every kind of value, and the same keys changed by all at once.
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions};
 use crate::world::World;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::ObjectValue;
-use rgroups::block_on;
-use rgroups::map::Map;
-use rgroups::map::ValueMap;
+use rgroups::map::{Map, ValueMap};
+use rgroups::{Channel, Config, ObjectValue, block_on};
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 fn text(value: &ObjectValue) -> String {
     match value {

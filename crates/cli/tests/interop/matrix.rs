@@ -1,15 +1,11 @@
 //! Four members, two of each kind: everything that a group does, with the configuration files of
 //! JGroups as they are, while one percent of all packets is lost on both sides.
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
-use crate::table::warnings;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Messages that every member sends to all, and that it sends to each other.
 const MULTICASTS: u64 = 10_000;

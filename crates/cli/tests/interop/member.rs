@@ -5,27 +5,14 @@
 //! `member_process` with its orders in the environment.
 
 use crate::cut::Cut;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::ConfigLoader;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::SendError;
-use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::protocols::faults::DiscardConfig;
-use sha2::Digest;
-use sha2::Sha256;
+use rgroups::{Address, Channel, Config, ConfigLoader, Event, Events, Flags, Message, SendError};
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::protocols::faults::DiscardConfig;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::MutexGuard;
-use std::sync::PoisonError;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 
 /// The variable of the environment with the orders: configuration file, cluster, name, the

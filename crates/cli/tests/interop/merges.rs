@@ -1,15 +1,11 @@
 //! Two members of each kind, cut into two halves of one member of each kind, and healed, again and
 //! again, while everybody sends. `RGROUPS_MERGES=20 cargo test -p rgroups-cli --test interop merges`
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
-use crate::table::warnings;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Quick to suspect and to merge; Java takes milliseconds, and has derived its check interval, 1.6
 /// times the longest, from its file before it hears of these.

@@ -1,13 +1,9 @@
 //! SEQUENCER: two members of each kind multicast, all at once, and the sequencer is killed.
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
-use crate::table::warnings;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions, warnings};
 use crate::world::World;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 /// The first is the sequencer, the second follows.

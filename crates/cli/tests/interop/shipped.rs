@@ -2,11 +2,8 @@
 //! round, then the other. They join, send, compare, and the first one leaves.
 
 use crate::matrix::compared;
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
-use crate::table::warnings;
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions, warnings};
 use crate::world::World;
 
 /// Those that are stacks for more than one process and not in the matrix.

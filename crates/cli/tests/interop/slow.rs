@@ -4,8 +4,7 @@
 
 use crate::peer::Peer;
 use crate::world::World;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Failure detection must not be what excludes: JGroups' own files wait for 40 s.
 const MERGING: [&str; 2] = ["MERGE3.min_interval=1000", "MERGE3.max_interval=3000"];

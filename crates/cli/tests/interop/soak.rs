@@ -4,17 +4,12 @@
 //! With RGROUPS_SOAK_CONTROL=1 all of them are Java members: what such a group logs is no fault of
 //! ours.
 
-use crate::matrix::compared;
-use crate::matrix::named;
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
-use crate::table::Table;
-use crate::table::versions;
-use crate::table::warnings;
+use crate::matrix::{compared, named};
+use crate::peer::{PATIENCE, Peer};
+use crate::table::{Table, versions, warnings};
 use crate::world::World;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Those who stay.
 const STAYERS: [&str; 4] = ["J1", "R1", "J2", "R2"];

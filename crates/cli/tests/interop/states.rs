@@ -1,20 +1,10 @@
 //! States in parts and over connections, from members of either kind to those of the other.
 
-use crate::member::contents;
-use crate::member::only;
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
+use crate::member::{contents, only};
+use crate::peer::{PATIENCE, Peer};
 use crate::world::World;
-use rgroups::Address;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::StatePart;
-use rgroups::StateReader;
-use rgroups::StateResponder;
-use rgroups::block_on;
-use rgroups::blocking;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups::{Address, Config, Event, StatePart, StateReader, StateResponder, block_on, blocking};
+use std::time::{Duration, Instant};
 
 const SIZE: usize = 9_000_000;
 

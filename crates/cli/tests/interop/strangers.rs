@@ -1,10 +1,9 @@
 //! Java processes that hear our packets without being members: of another cluster on the same
 //! ports, only joining, and bound to the port of a member of ours that has just died. None may
 //! find bytes that it cannot read, also not what only members of ours say to each other
-//! (docs/wire-extensions.md).
+//! (docs/reference/wire-extensions.md).
 
-use crate::peer::PATIENCE;
-use crate::peer::Peer;
+use crate::peer::{PATIENCE, Peer};
 use crate::table::warnings;
 use crate::world::World;
 use std::time::Duration;

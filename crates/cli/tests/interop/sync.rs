@@ -2,15 +2,8 @@
 
 use crate::peer::Peer;
 use crate::world::World;
-use rgroups::AckOptions;
-use rgroups::Config;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::SyncEnd;
-use rgroups::SyncLevel;
-use rgroups::blocking;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups::{AckOptions, Config, Flags, Message, SyncEnd, SyncLevel, blocking};
+use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// RSVP of JGroups, quick to give up, and saying so.

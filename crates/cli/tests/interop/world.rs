@@ -4,8 +4,7 @@ use crate::peer::Peer;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 /// Failure detection and merging fast enough for a test, and equal on both sides.
 const SETTINGS: [(&str, &str, &str); 4] = [

@@ -1,11 +1,7 @@
 //! Links that are cut and heal.
 
-use crate::world::NAMES;
-use crate::world::World;
-use crate::world::all_talk;
-use crate::world::view_of;
-use std::time::Duration;
-use std::time::Instant;
+use crate::world::{NAMES, World, all_talk, view_of};
+use std::time::{Duration, Instant};
 
 crate::tests![
     two_halves_go_on_alone_and_merge_when_the_cable_is_back,

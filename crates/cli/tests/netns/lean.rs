@@ -3,21 +3,12 @@
 //!
 //! It is this test program once more, with its orders in the environment.
 
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
+use rgroups::{Address, Channel, Config, Event, Events, Message};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::PoisonError;
-use std::time::Duration;
-use std::time::Instant;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 
 /// The variable with the orders: transport, name, messages a second, and settings in the form

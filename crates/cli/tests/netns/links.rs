@@ -1,13 +1,8 @@
 //! Addresses, narrow links and small packets.
 
 use crate::common::Proc;
-use crate::world::LONG;
-use crate::world::NAMES;
-use crate::world::World;
-use crate::world::all_talk;
-use crate::world::view_of;
-use std::time::Duration;
-use std::time::Instant;
+use crate::world::{LONG, NAMES, World, all_talk, view_of};
+use std::time::{Duration, Instant};
 
 crate::tests![
     five_members_on_addresses_of_their_own_talk,

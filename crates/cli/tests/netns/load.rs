@@ -1,14 +1,10 @@
 //! All members are started anew, one after the other, while all of them send.
 
-use crate::common::Proc;
-use crate::common::names;
-use crate::world::LONG;
-use crate::world::NAMES;
-use crate::world::World;
+use crate::common::{Proc, names};
+use crate::world::{LONG, NAMES, World};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 crate::tests![all_members_are_restarted_one_by_one_under_load];
 

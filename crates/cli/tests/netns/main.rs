@@ -12,9 +12,7 @@ mod links;
 mod load;
 mod world;
 
-use libtest_mimic::Arguments;
-use libtest_mimic::Failed;
-use libtest_mimic::Trial;
+use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
 
 /// Lists the tests of a module.

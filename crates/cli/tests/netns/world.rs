@@ -1,13 +1,10 @@
 //! Five hosts on two bridges: 1, 2 and 3 here, 4 and 5 there.
 
-use crate::common::Proc;
-use crate::common::names;
+use crate::common::{Proc, names};
 use serde_json::Value;
 use std::process::Command;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 /// How long a group may take to find together, on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(60);

@@ -154,7 +154,7 @@ pub(crate) const EXPERIMENTS: &[Experiment] = &[
         id: "X8",
         scenario: "a digest of 10, 100, 500 members on the wire",
         jgroups: "222, 2,202, 11,002 bytes in every report",
-        here: "at most 6 bytes per member that changed and 1 per member that did not (docs/digests.md)",
+        here: "at most 6 bytes per member that changed and 1 per member that did not (docs/internals/digests.md)",
         tests: &["bytes_on_the_wire"],
     },
 ];

@@ -3,7 +3,7 @@
 //! Every requirement has an id ([`catalogue`]); the modules below list their tests with the ids
 //! that each covers. `cargo test -p rgroups-cli --test requirements` runs them like any other tests
 //! (with filters, in parallel) and prints the table of ids, tests and results at the end of a whole
-//! run; with `RGROUPS_WRITE_TABLE=1` it also writes it to `docs/requirements.md`. Tests that run
+//! run; with `RGROUPS_WRITE_TABLE=1` it also writes it to `docs/reference/requirements.md`. Tests that run
 //! many seeds or large amounts do less of it than the requirement says, unless
 //! `RGROUPS_REQUIREMENTS=whole` ([`amount`]); such a run writes its figures to
 //! `docs/requirements-whole.md`.
@@ -21,13 +21,10 @@ mod scenarios;
 mod table;
 mod world;
 
-use libtest_mimic::Arguments;
-use libtest_mimic::Failed;
-use libtest_mimic::Trial;
+use libtest_mimic::{Arguments, Failed, Trial};
 use std::cell::RefCell;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use table::Outcome;
 

@@ -1,28 +1,15 @@
 //! S0-22 to S0-25: what everybody has is purged, by time and by volume, and a member that is behind
 //! is named.
 
-use crate::s2::SECOND;
-use crate::s2::cast;
-use crate::s2::gauge;
-use crate::s2::group;
-use crate::s2::id;
-use crate::s2::is_whole;
-use crate::s2::lone::Lone;
-use crate::s2::lone::tagged;
-use crate::s2::lone::view_of;
-use crate::s2::reporting_after;
-use rgroups::core::Duration;
-use rgroups::core::Query;
-use rgroups::core::protocols::stable::StableConfig;
-use rgroups::core::stack::query::StabilityGauge;
-use rgroups::core::stack::query::WindowKind;
-use rgroups::core::types::attributes::ByteSize;
-use rgroups::core::wire::Message;
-use rgroups::core::wire::ProtId;
-use rgroups::core::wire::header::Header;
-use rgroups::core::wire::header::StableKind;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
+use crate::s2::lone::{Lone, tagged, view_of};
+use crate::s2::{SECOND, cast, gauge, group, id, is_whole, reporting_after};
+use rgroups_core::protocols::stable::StableConfig;
+use rgroups_core::stack::query::{StabilityGauge, WindowKind};
+use rgroups_core::types::attributes::ByteSize;
+use rgroups_core::wire::header::{Header, StableKind};
+use rgroups_core::wire::{Message, ProtId};
+use rgroups_core::{Duration, Query};
+use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
     what_all_have_is_gone_and_who_asks_for_it_is_told => "S0-22";
@@ -97,12 +84,12 @@ fn reports_by_time_keep_their_average_and_do_not_bunch() {
             let sent = member.sent();
             let now = sent.iter().filter(|m| kind(m) == Some(StableKind::Gossip)).count();
             reports += now as u32;
-            let second = member.now.since(rgroups::core::Time::ZERO).as_secs() as usize;
+            let second = member.now.since(rgroups_core::Time::ZERO).as_secs() as usize;
             if let Some(n) = in_second.get_mut(second) {
                 *n += now as u32;
             }
         }
-        let mean = member.now.since(rgroups::core::Time::ZERO) / 2_000;
+        let mean = member.now.since(rgroups_core::Time::ZERO) / 2_000;
         let (least, most) = (every * 95 / 100, every * 105 / 100);
         assert!((least..=most).contains(&mean), "member {me}: {mean:?}");
     }

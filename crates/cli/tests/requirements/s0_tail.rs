@@ -1,17 +1,11 @@
 //! S0-21: all members keep what they received, and serve it when its sender is gone.
 
-use rgroups_core::Duration;
-use rgroups_core::Rng;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::{Duration, Rng};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::oracle::tails;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 crate::tests![
     a_tail_that_one_survivor_has_all_deliver => "S0-21";

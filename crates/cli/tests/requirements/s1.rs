@@ -1,28 +1,16 @@
 //! S1: a sender that waits until others have what it sent.
 
 use crate::world::*;
-use rgroups_core::Command;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::SendRefusal;
-use rgroups_core::SyncLevel;
-use rgroups_core::Time;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::app;
-use rgroups_core::stack::app::AckOptions;
 use rgroups_core::stack::app::SyncEnd;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::Message;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::types::send;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::wire::{Body, Flags, Message};
+use rgroups_core::{Command, OpId, OpResult, SendRefusal, SyncLevel, Time, Trace};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
     the_flag_is_seen_by_receivers_and_changes_nothing_else => "S1-5", "S4-8";
@@ -49,7 +37,7 @@ fn the_flag_is_seen_by_receivers_and_changes_nothing_else() {
     let flagged = Message::multicast(Body::bytes("flagged")).with_flags(Flags::RSVP);
     for (op, message) in [(1, flagged), (2, Message::multicast(Body::bytes("plain")))] {
         let (op, try_only) = (Some(OpId(1_000_000 + op)), false);
-        let send = app::SendRequest { op, message, try_only, deadline: None, sync: None };
+        let send = send::SendRequest { op, message, try_only, deadline: None, sync: None };
         c.command("A", Command::Send(send));
     }
     c.run_for(SECOND);
@@ -223,7 +211,7 @@ fn ids_in_use_stay_below_half_of_the_space() {
     for n in 0..total {
         let message = Message::multicast(Body::bytes("x")).with_flags(Flags::RSVP_NB);
         let op = Some(OpId(10_000_000 + n));
-        let send = app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
+        let send = send::SendRequest { op, message, try_only: false, deadline: None, sync: None };
         c.command("A", Command::Send(send));
         if n % 1000 == 0 {
             c.run_for(MS * 10);

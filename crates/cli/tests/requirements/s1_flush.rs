@@ -1,13 +1,8 @@
 //! S1-1: everybody has everything of everybody, and what that costs.
 
 use crate::world::*;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::stack::app::SyncEnd;
-use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel};
 use rgroups_sim::Cluster;
 use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;

@@ -1,19 +1,13 @@
 //! S1: what was lost in front of a message that somebody waits for; unicasts and subsets.
 
 use crate::world::*;
-use rgroups_core::Duration;
-use rgroups_core::SyncLevel;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::app::AckOptions;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{Duration, SyncLevel, Trace};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing};
 
 crate::tests![
     a_view_that_is_lost_on_the_way_to_one_member_is_installed_there_soon => "S1-2";

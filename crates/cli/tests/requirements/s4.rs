@@ -2,8 +2,8 @@
 
 use crate::world::*;
 use rgroups_core::SyncLevel;
-use rgroups_core::stack::app::AckOptions;
 use rgroups_core::stack::app::SyncEnd;
+use rgroups_core::types::send::AckOptions;
 use rgroups_sim::Outgoing;
 use rgroups_sim::history::MessageId;
 use rgroups_sim::network::Link;

@@ -1,8 +1,6 @@
 //! The table of a run.
 
-use crate::catalogue::EXPERIMENTS;
-use crate::catalogue::Experiment;
-use crate::catalogue::REQUIREMENTS;
+use crate::catalogue::{EXPERIMENTS, Experiment, REQUIREMENTS};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,22 +1,13 @@
 //! Groups in virtual time, and what became of synchronous sends in them.
 
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::Time;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::app::AckOptions;
-use rgroups_core::stack::app::SyncEnd;
-use rgroups_core::stack::app::SyncOutcome;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{Duration, OpResult, SyncLevel, Time};
 use rgroups_sim::cluster::Appetite;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

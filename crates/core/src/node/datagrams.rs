@@ -1,19 +1,11 @@
 //! The edge of UDP and of the in-process hub: a packet is a datagram.
 
-use super::Cast;
-use super::RawOp;
-use super::frames::FrameBuffer;
-use super::frames::Packet;
+use super::frames::{FrameBuffer, Packet};
 use super::out::Out;
-use crate::DropReason;
-use crate::Time;
-use crate::stack::net::NetEvent;
-use crate::stack::net::Route;
-use crate::stack::net::without_scope;
-use crate::wire::Frame;
-use crate::wire::Message;
-use crate::wire::RunStart;
-use crate::wire::mping;
+use super::{Cast, RawOp};
+use crate::stack::net::{NetEvent, Route, without_scope};
+use crate::wire::{Context, Frame, Message, RunStart, mping};
+use crate::{DropReason, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -31,8 +23,8 @@ pub(super) struct Datagrams {
 
 impl Datagrams {
     /// `own`: the address that our datagrams come from. `max`: the largest datagram in bytes.
-    pub(super) fn new(own: SocketAddr, max: usize) -> Self {
-        Self { own, max, buffer: FrameBuffer::default() }
+    pub(super) fn new(own: SocketAddr, max: usize, wire: Context) -> Self {
+        Self { own, max, buffer: FrameBuffer::new(wire) }
     }
 
     /// Sends a frame. One that is larger than a datagram can be is a bug of ours: it is dropped,
@@ -44,17 +36,18 @@ impl Datagrams {
             return out.unsent(now, None, DropReason::OverLimit);
         }
         match packet.route() {
-            Route::Multicast => out.raw.push_back(RawOp::Datagram { to: Cast::Group, bytes }),
-            Route::Peer(to) => out.raw.push_back(RawOp::Datagram { to: Cast::To(*to), bytes }),
-            Route::Peers(all) => out.raw.extend(
-                all.iter().map(|to| RawOp::Datagram { to: Cast::To(*to), bytes: bytes.clone() }),
-            ),
+            Route::Multicast => out.raw.push_back(RawOp::datagram(Cast::Group, bytes)),
+            Route::Peer(to) => out.raw.push_back(RawOp::datagram(Cast::To(*to), bytes)),
+            Route::Peers(all) => {
+                out.raw.extend(all.iter().map(|to| RawOp::datagram(Cast::To(*to), bytes.clone())))
+            }
         }
     }
 
     /// What a datagram means; nothing if it is our own, come back from the network.
     pub(super) fn receive(&self, from: SocketAddr, bytes: Bytes) -> Option<NetEvent> {
-        (without_scope(from) != without_scope(self.own)).then(|| decode(bytes, Some(from)))
+        (without_scope(from) != without_scope(self.own))
+            .then(|| decode(self.buffer.wire, bytes, Some(from)))
     }
 }
 
@@ -74,11 +67,11 @@ pub(super) fn decode_discovery(bytes: Bytes) -> NetEvent {
 }
 
 /// A packet, or the fact that the bytes are none.
-pub(super) fn decode(bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
-    if let Some((start, payloads)) = RunStart::decode(&bytes) {
+pub(super) fn decode(wire: Context, bytes: Bytes, from: Option<SocketAddr>) -> NetEvent {
+    if let Some((start, payloads)) = RunStart::decode(wire, &bytes) {
         return NetEvent::Run { start, payloads, from };
     }
-    match Frame::decode(bytes) {
+    match Frame::decode_in(wire, bytes) {
         Ok(frame) => NetEvent::Frame { frame, from },
         Err(error) => NetEvent::Undecodable { error, from },
     }

@@ -1,13 +1,9 @@
 //! From a frame of messages to bytes, in a buffer that is used again.
 
-use crate::stack::net::OutFrame;
-use crate::stack::net::OutRun;
-use crate::stack::net::Route;
-use crate::wire::Address;
-use crate::wire::FrameWriter;
+use crate::stack::net::{OutFrame, OutRun, Route};
 use crate::wire::tcp::encode_frame_length;
-use bytes::Bytes;
-use bytes::BytesMut;
+use crate::wire::{Address, Context, FrameWriter};
+use bytes::{Bytes, BytesMut};
 
 /// What a packet is made of.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +42,7 @@ fn payload_of(m: &crate::Message) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct FrameBuffer {
     chunk: BytesMut,
+    pub(super) wire: Context,
 }
 
 /// How large a chunk is.
@@ -56,6 +53,10 @@ const PER_MESSAGE: usize = 256;
 const LENGTH: usize = 4;
 
 impl FrameBuffer {
+    pub(super) fn new(wire: Context) -> Self {
+        Self { chunk: BytesMut::new(), wire }
+    }
+
     /// The packet of a datagram.
     pub(super) fn datagram(&mut self, packet: Packet<'_>) -> Bytes {
         self.make_room(packet);
@@ -83,10 +84,11 @@ impl FrameBuffer {
     fn encode(&mut self, packet: Packet<'_>) {
         let frame = match packet {
             Packet::Frame(frame) => frame,
-            Packet::Run(row) => return row.start.encode(&row.payloads, &mut self.chunk),
+            Packet::Run(row) => return row.start.encode(self.wire, &row.payloads, &mut self.chunk),
         };
         let src = Address::Uuid(frame.src);
-        let writer = FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster);
+        let mut writer = FrameWriter::new(frame.dest.as_ref(), &src, &frame.cluster);
+        writer.version = self.wire.version;
         match frame.messages.as_slice() {
             [one] => writer.encode_single(one, &mut self.chunk),
             many => writer.encode_list(many.iter().map(|m| &m.wire), &mut self.chunk),

@@ -1,13 +1,8 @@
 //! A node made from a plan.
 
-use super::LinkConfig;
-use super::Node;
-use super::NodeEnv;
-use super::TransportKind;
-use crate::plan::PlanProblem;
-use crate::plan::StackPlan;
-use crate::protocols::transport::TcpConfig;
-use crate::protocols::transport::TransportConfig;
+use super::{LinkConfig, Node, NodeEnv, TransportKind};
+use crate::plan::{PlanProblem, StackPlan};
+use crate::protocols::transport::{TcpConfig, TransportConfig};
 use alloc::vec::Vec;
 
 impl Node {
@@ -23,7 +18,7 @@ impl Node {
                 LinkConfig::default()
             }
         };
-        Ok(Node::from_layers(layers, kind, links, env))
+        Ok(Node::from_layers(layers, kind, LinkConfig { wire: plan.wire, ..links }, env))
     }
 }
 

@@ -1,10 +1,9 @@
 //! One stream connection: its phase, its decoder, and what is on its way on it.
 
 use super::out::Out;
-use crate::DropReason;
-use crate::Time;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;
+use crate::{DropReason, Time};
 use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -34,6 +33,8 @@ pub struct LinkConfig {
     /// How many peers may be connected or remembered. Default 4096; at the limit newcomers are
     /// closed and nothing is sent to strangers.
     pub max_peers: usize,
+    /// The wire format of handshakes and packets.
+    pub wire: crate::wire::Context,
 }
 
 impl Default for LinkConfig {
@@ -46,6 +47,7 @@ impl Default for LinkConfig {
             idle_timeout: Duration::ZERO,
             max_unidentified: 1024,
             max_peers: 4096,
+            wire: crate::wire::Context::default(),
         }
     }
 }

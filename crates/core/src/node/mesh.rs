@@ -1,18 +1,13 @@
 //! The edge of TCP: a packet is a frame on the connection with each of its receivers.
 
-use super::Port;
-use super::RawEvent;
 use super::datagrams::decode;
-use super::frames::FrameBuffer;
-use super::frames::Packet;
-use super::link::Down;
-use super::link::LinkConfig;
-use super::link::LinkEvent;
+use super::frames::{FrameBuffer, Packet};
+use super::link::{Down, LinkConfig, LinkEvent};
 use super::links::Links;
 use super::out::Out;
+use super::{Port, RawEvent};
 use crate::Time;
-use crate::stack::net::NetEvent;
-use crate::stack::net::Route;
+use crate::stack::net::{NetEvent, Route};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -27,7 +22,7 @@ impl Mesh {
     /// `own`: where this member's transport listens.
     pub(super) fn new(own: SocketAddr, config: LinkConfig) -> Self {
         let links = Links::new(Port::Transport, own, config);
-        Self { links, buffer: FrameBuffer::default() }
+        Self { links, buffer: FrameBuffer::new(config.wire) }
     }
 
     /// Sends a frame; all its receivers share one encoding. A transport over streams names its
@@ -60,25 +55,21 @@ impl Mesh {
         sink: &mut dyn FnMut(NetEvent),
     ) {
         self.links.on_event(now, ev, out, &mut |ev| {
-            if let Some(ev) = meaning(ev) {
-                sink(ev);
-            }
+            meaning(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
         });
     }
 
     /// Fires due timers. A connection that one of them promotes passes its buffered frames to `sink`.
     pub(super) fn advance(&mut self, now: Time, out: &mut Out, sink: &mut dyn FnMut(NetEvent)) {
         self.links.advance(now, out, &mut |ev| {
-            if let Some(ev) = meaning(ev) {
-                sink(ev);
-            }
+            meaning(self.buffer.wire, ev).into_iter().for_each(&mut *sink)
         });
     }
 }
 
-fn meaning(ev: LinkEvent) -> Option<NetEvent> {
+fn meaning(wire: crate::wire::Context, ev: LinkEvent) -> Option<NetEvent> {
     match ev {
-        LinkEvent::Frame { peer, bytes } => Some(decode(bytes, Some(peer))),
+        LinkEvent::Frame { peer, bytes } => Some(decode(wire, bytes, Some(peer))),
         LinkEvent::Garbage { from, error } => Some(NetEvent::Undecodable { error, from }),
         LinkEvent::Down { peer, why: Down::Refused } => {
             Some(NetEvent::ConnectionRefused(Some(peer)))

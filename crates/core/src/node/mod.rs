@@ -9,44 +9,28 @@ mod from_plan;
 mod link;
 mod links;
 mod mesh;
-mod monitor;
 mod out;
 mod peer;
-#[cfg(test)]
-pub(crate) mod pipe;
 pub mod raw;
-mod room;
+mod send_windows;
+mod streams;
 
+pub use crate::stack::net::TransportKind;
 pub use link::LinkConfig;
-pub use raw::Bound;
-pub use raw::Cast;
-pub use raw::Closing;
-pub use raw::Port;
-pub use raw::RawEvent;
-pub use raw::RawOp;
-pub use raw::TransportKind;
+pub use raw::{Bound, Cast, Closing, Port, RawEvent, RawOp};
+pub use send_windows::{QueueId, SendWindows, WindowUpdate, send_cost};
 
-use crate::AppEvent;
-use crate::Command;
-use crate::Env;
-use crate::Protocol;
-use crate::Stack;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::stack::app;
-use crate::stack::net::NetEvent;
-use crate::stack::net::NetOp;
+use crate::stack::net::{NetEvent, NetOp, StreamEvent, StreamOp};
+use crate::types::send;
+use crate::{AppEvent, Command, Env, MessageBatch, Protocol, Stack, Time, Trace, Uuid};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
-use datagrams::Datagrams;
-use datagrams::MAX_DATAGRAM;
+use datagrams::{Datagrams, MAX_DATAGRAM};
 use frames::Packet;
 use mesh::Mesh;
-use monitor::Monitor;
 use out::Out;
+use streams::Streams;
 
 /// What a node must be told of its surroundings.
 #[derive(Clone, Debug)]
@@ -69,7 +53,7 @@ pub struct NodeEnv {
 pub struct Node {
     stack: Stack,
     edge: Edge,
-    monitor: Option<Monitor>,
+    streams: Vec<Streams>,
     out: Out,
     finished: bool,
 }
@@ -96,13 +80,16 @@ impl Node {
     ) -> Node {
         let own = env.bound.transport;
         let edge = match kind {
-            TransportKind::Udp => Edge::Datagrams(Datagrams::new(own, MAX_DATAGRAM)),
-            TransportKind::InProcess => Edge::Datagrams(Datagrams::new(own, usize::MAX)),
+            TransportKind::Udp => Edge::Datagrams(Datagrams::new(own, MAX_DATAGRAM, config.wire)),
+            TransportKind::InProcess => {
+                Edge::Datagrams(Datagrams::new(own, usize::MAX, config.wire))
+            }
             TransportKind::Tcp => Edge::Mesh(Mesh::new(own, config)),
         };
-        let monitor = env.bound.monitor.map(|at| Monitor::new(at, env.local, config));
+        let listeners = env.bound.listeners.iter().enumerate();
+        let streams = listeners.map(|(i, (id, at))| Streams::new(*id, i, *at, config)).collect();
         let out = Out { tracing: env.tracing, ..Out::default() };
-        let stack = Stack::new(
+        let mut stack = Stack::new(
             layers,
             Env {
                 local: env.local,
@@ -112,7 +99,8 @@ impl Node {
                 tracing: env.tracing,
             },
         );
-        Node { stack, edge, monitor, out, finished: false }
+        stack.inner.group.wire = config.wire;
+        Node { stack, edge, streams, out, finished: false }
     }
 
     /// A request of the application.
@@ -121,18 +109,18 @@ impl Node {
     }
 
     /// Requests of the application to send these messages ([`Stack::submit_sends`]).
-    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::SendRequest>) {
+    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
         self.stack.submit_sends(now, sends);
     }
 
-    /// Multicasts with these payloads and nothing else ([`Stack::submit_run`]).
-    pub fn submit_run(&mut self, now: Time, payloads: Vec<Bytes>) {
-        self.stack.submit_run(now, payloads);
+    /// Sends messages that the driver has already admitted ([`Stack::submit_batch`]).
+    pub fn submit_batch(&mut self, now: Time, batch: MessageBatch) {
+        self.stack.submit_batch(now, batch);
     }
 
     /// Something happened on the network.
     pub fn receive(&mut self, now: Time, ev: RawEvent) {
-        let Node { stack, edge, monitor, out, finished } = self;
+        let Node { stack, edge, streams, out, finished } = self;
         let (conn, port) = match &ev {
             RawEvent::Datagram { .. } => {
                 if let (Edge::Datagrams(edge), RawEvent::Datagram { from, bytes }) = (edge, ev)
@@ -148,6 +136,9 @@ impl Node {
                 }
                 return;
             }
+            RawEvent::Lookup(owner, found) => {
+                return stack.receive(now, NetEvent::Lookup(*owner, found.clone()));
+            }
             RawEvent::NoHubPeers => return stack.receive(now, NetEvent::ConnectionRefused(None)),
             RawEvent::Accepted { conn, port, .. } => (*conn, Some(*port)),
             RawEvent::Connected { conn }
@@ -162,17 +153,18 @@ impl Node {
             }
             Edge::Mesh(_) | Edge::Datagrams(_) => {}
         }
-        match monitor {
-            Some(m) if port == Some(Port::Monitor) || m.links.knows(conn) => {
+        let owns = |s: &&mut Streams| port == Some(Port::Layer(s.owner)) || s.links.knows(conn);
+        match streams.iter_mut().find(owns) {
+            Some(m) => {
                 m.receive(now, ev, out);
                 while let Some(ev) = m.poll() {
                     stack.receive(now, ev);
                 }
             }
             // Nobody waits behind this listener.
-            Some(_) | None if port.is_some() => out.abort(conn),
+            None if port.is_some() => out.abort(conn),
             // News of a connection that was given up.
-            Some(_) | None => {}
+            None => {}
         }
     }
 
@@ -183,7 +175,7 @@ impl Node {
             if let Edge::Mesh(mesh) = &mut self.edge {
                 mesh.advance(now, &mut self.out, &mut |ev| self.stack.receive(now, ev));
             }
-            if let Some(m) = &mut self.monitor {
+            for m in &mut self.streams {
                 m.advance(now, &mut self.out);
                 while let Some(ev) = m.poll() {
                     self.stack.receive(now, ev);
@@ -201,7 +193,7 @@ impl Node {
                 self.perform(now, op);
             }
             let mut told = false;
-            while let Some(ev) = self.monitor.as_mut().and_then(Monitor::poll) {
+            while let Some(ev) = self.streams.iter_mut().find_map(Streams::poll) {
                 told = true;
                 self.stack.receive(now, ev);
             }
@@ -213,31 +205,37 @@ impl Node {
 
     fn perform(&mut self, now: Time, op: NetOp) {
         let out = &mut self.out;
-        match (op, &mut self.edge, &mut self.monitor) {
+        match (op, &mut self.edge, &mut self.streams) {
             (NetOp::Frame(_) | NetOp::Run(_) | NetOp::Discovery(_), _, _) if self.finished => {}
             (NetOp::Frame(f), Edge::Datagrams(edge), _) => edge.send(now, Packet::Frame(&f), out),
             (NetOp::Frame(f), Edge::Mesh(edge), _) => edge.send(now, Packet::Frame(&f), out),
             (NetOp::Run(r), Edge::Datagrams(edge), _) => edge.send(now, Packet::Run(&r), out),
             (NetOp::Run(r), Edge::Mesh(edge), _) => edge.send(now, Packet::Run(&r), out),
-            (NetOp::MonitorConnect { conn, to }, _, Some(m)) => m.connect(now, conn, to, out),
-            (NetOp::MonitorSend { conn, header }, _, Some(m)) => m.send(now, conn, header, out),
-            (NetOp::MonitorClose { conn }, _, Some(m)) => m.close(now, conn, out),
-            (NetOp::MonitorConnect { conn, .. }, _, None) => {
-                // The driver bound no port for FD_SOCK2: this node has no such connections.
-                self.stack.receive(now, NetEvent::MonitorFailed { conn, refused: false });
+            (NetOp::Stream(owner, op), _, streams) => {
+                match (streams.iter_mut().find(|s| s.owner == owner), op) {
+                    (Some(streams), op) => streams.perform(now, op, out),
+                    // The driver has bound no listener for this layer.
+                    (None, StreamOp::Connect { conn, .. }) => {
+                        let failed = StreamEvent::Failed { conn, refused: false };
+                        self.stack.receive(now, NetEvent::Stream(owner, failed));
+                    }
+                    (None, _) => {}
+                }
             }
-            (NetOp::MonitorSend { .. } | NetOp::MonitorClose { .. }, _, None) => {}
+            (NetOp::Provider(owner, request), _, _) => {
+                out.raw.push_back(RawOp::Provider(owner, request));
+            }
             (NetOp::Discovery(request), _, _) => {
                 let bytes = datagrams::encode_discovery(&request);
-                out.raw.push_back(RawOp::Datagram { to: Cast::Discovery, bytes });
+                out.raw.push_back(RawOp::datagram(Cast::Discovery, bytes));
             }
             (NetOp::RetainPeers(keep), Edge::Mesh(mesh), _) => mesh.links.retain(now, &keep, out),
             (NetOp::RetainPeers(_), Edge::Datagrams(_), _) => {}
-            (NetOp::Shutdown, edge, monitor) => {
+            (NetOp::Shutdown, edge, streams) => {
                 if let Edge::Mesh(mesh) = edge {
                     mesh.links.shutdown(now, out);
                 }
-                if let Some(m) = monitor {
+                for m in streams {
                     m.links.shutdown(now, out);
                 }
                 if !self.finished {
@@ -270,8 +268,8 @@ impl Node {
             Edge::Mesh(mesh) => mesh.links.deadline(),
             Edge::Datagrams(_) => None,
         };
-        let monitor = self.monitor.as_ref().and_then(|m| m.links.deadline());
-        self.stack.poll_deadline().into_iter().chain(mesh).chain(monitor).min()
+        let streams = self.streams.iter().filter_map(|s| s.links.deadline());
+        self.stack.poll_deadline().into_iter().chain(mesh).chain(streams).min()
     }
 
     /// Whether the member has left and everything is closed or told to close. A node does not
@@ -303,7 +301,7 @@ impl Node {
         if let Edge::Mesh(mesh) = &self.edge {
             writeln!(out, "{mesh:?}")?;
         }
-        writeln!(out, "{:?} {:?} {}", self.monitor, self.out.raw, self.finished)
+        writeln!(out, "{:?} {:?} {}", self.streams, self.out.raw, self.finished)
     }
 
     /// Reports every counter and gauge as (layer, name, value); those of the edge as "EDGE".
@@ -314,10 +312,10 @@ impl Node {
             Edge::Mesh(mesh) => mesh.links.linked().count(),
             Edge::Datagrams(_) => 0,
         };
-        let monitor = self.monitor.as_ref().map_or(0, |m| m.links.linked().count());
-        out("EDGE", "connections_open", (mesh + monitor) as u64);
+        let streams: usize = self.streams.iter().map(|s| s.links.linked().count()).sum();
+        out("EDGE", "connections_open", (mesh + streams) as u64);
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,11 +1,8 @@
 //! What the edge produces: operations for the driver, facts, counters.
 
-use crate::DropReason;
-use crate::Time;
-use crate::Trace;
-use crate::node::Closing;
-use crate::node::RawOp;
+use crate::node::{Closing, RawOp};
 use crate::stack::net::ConnId;
+use crate::{DropReason, Time, Trace};
 use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::net::SocketAddr;

@@ -1,7 +1,6 @@
 //! What is known of a peer: its connection, or why there is none.
 
-use super::link::Kept;
-use super::link::Link;
+use super::link::{Kept, Link};
 use crate::Time;
 use crate::stack::net::ConnId;
 use crate::wire::tcp::StreamDecoder;

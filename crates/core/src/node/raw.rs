@@ -1,37 +1,35 @@
 //! Bytes in and out: what a driver must be able to do.
 
 use crate::stack::net::ConnId;
+use crate::stack::provider::ProviderRequest;
+use crate::wire::ProtId;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
+use core::num::NonZeroUsize;
 
-/// How members reach each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransportKind {
-    /// Datagrams, with IP multicast.
-    Udp,
-    /// Streams, one per pair of members.
-    Tcp,
-    /// A hub inside one process; behaves as datagrams with multicast.
-    InProcess,
-}
-
-/// The two listening sockets of a member.
+/// A listening socket of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
     /// The transport's (TCP only).
     Transport,
-    /// FD_SOCK2's.
-    Monitor,
+    /// The listener of the layer with this protocol id.
+    Layer(ProtId),
+}
+
+impl Port {
+    /// The listener of FD_SOCK2.
+    pub const MONITOR: Port = Port::Layer(ProtId::FD_SOCK2);
 }
 
 /// Where the driver has bound a node, before it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
     /// The unicast socket (UDP), the listener (TCP), or the hub address: the member's physical
     /// address.
     pub transport: SocketAddr,
-    /// FD_SOCK2's listener, if the stack has that protocol.
-    pub monitor: Option<SocketAddr>,
+    /// The listeners of the layers that own streams, by protocol id.
+    pub listeners: Vec<(ProtId, SocketAddr)>,
 }
 
 /// Where a datagram goes.
@@ -65,9 +63,15 @@ pub enum RawOp {
     Datagram {
         /// Where to.
         to: Cast,
-        /// The packet.
+        /// The packet, or several packets of `segment_size` bytes back to back.
         bytes: Bytes,
+        /// The size of each packet but the last, if `bytes` holds several (as for UDP generic
+        /// segmentation offload); see [`RawOp::segments`].
+        segment_size: Option<NonZeroUsize>,
     },
+    /// Run a request on the discovery provider of the layer with this protocol id, without
+    /// blocking. A refresh is answered by [`RawEvent::Lookup`].
+    Provider(ProtId, ProviderRequest),
     /// Open a connection from an own ephemeral port; answered by [`RawEvent::Connected`] or
     /// [`RawEvent::ConnectFailed`]. The driver never blocks on it.
     Connect {
@@ -102,6 +106,23 @@ impl RawOp {
     /// Connections that the driver accepts are numbered from here up, those that the node opens
     /// below, so neither needs to ask the other.
     pub const ACCEPTED: u64 = 1 << 63;
+
+    /// Creates an operation that sends one datagram.
+    #[must_use]
+    pub fn datagram(to: Cast, bytes: Bytes) -> Self {
+        RawOp::Datagram { to, bytes, segment_size: None }
+    }
+
+    /// Splits the bytes of a [`RawOp::Datagram`] into its packets.
+    pub fn segments(bytes: Bytes, size: Option<NonZeroUsize>) -> impl Iterator<Item = Bytes> {
+        let mut rest = Some(bytes);
+        core::iter::from_fn(move || match (&mut rest, size) {
+            (Some(bytes), Some(size)) if bytes.len() > size.get() => {
+                Some(bytes.split_to(size.get()))
+            }
+            _ => rest.take(),
+        })
+    }
 }
 
 /// What happened on the network.
@@ -121,6 +142,8 @@ pub enum RawEvent {
     },
     /// The last datagram to the group found nobody: no other member is on this hub.
     NoHubPeers,
+    /// The addresses that a discovery provider found; `None` if the lookup failed.
+    Lookup(ProtId, Option<Vec<SocketAddr>>),
     /// Somebody connected.
     Accepted {
         /// The connection's name (at least [`RawOp::ACCEPTED`]).
@@ -163,4 +186,20 @@ pub enum RawEvent {
         /// A reset or an error, as opposed to an orderly end of stream.
         reset: bool,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datagram_splits_at_its_segment_size() {
+        let lengths = |len, size| -> Vec<usize> {
+            let bytes = Bytes::from(alloc::vec![0; len]);
+            RawOp::segments(bytes, NonZeroUsize::new(size)).map(|packet| packet.len()).collect()
+        };
+        assert_eq!(lengths(7, 3), [3, 3, 1]);
+        assert_eq!(lengths(6, 3), [3, 3]);
+        assert_eq!(lengths(7, 0), [7]);
+    }
 }

@@ -1,18 +1,14 @@
 //! The checks of a plan. What concerns one protocol and its neighbours follows from the protocols'
 //! specs; what concerns values is written out here, rule by rule.
 
-use super::PlanProblem;
-use super::ProtocolConfig;
-use super::StackPlan;
-use crate::Facility;
-use crate::Spec;
-use crate::protocols::transport::TransportConfig;
-use crate::protocols::transport::UdpConfig;
+use super::{PlanProblem, ProtocolConfig, StackPlan};
+use crate::protocols::discovery::{MpingConfig, TcpPingConfig};
+use crate::protocols::transport::{TransportConfig, UdpConfig};
 use crate::stack::size::HEADROOM;
-use crate::types::attributes::AttrValue;
-use crate::types::attributes::ByteSize;
+use crate::types::attributes::{AttrValue, ByteSize};
 use crate::types::bind_addr::BindAddr;
 use crate::types::capabilities;
+use crate::{Facility, Spec};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,6 +21,10 @@ const SHORTEST_LEASE: Duration = Duration::from_millis(100);
 pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let specs: Vec<Spec> = plan.protocols.iter().map(|p| p.build().spec()).collect();
     for (config, spec) in plan.protocols.iter().zip(&specs) {
+        if spec.id.is_none() && (config.listener().is_some() || config.provider().is_some()) {
+            let what = format!("{} needs a protocol id to own a listener or a provider", spec.name);
+            problems.push(PlanProblem::BadSetting { what });
+        }
         if config.name() != spec.name {
             problems.push(PlanProblem::NameDiffers { plan: config.name(), spec: spec.name });
         }
@@ -33,7 +33,7 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         problems.push(PlanProblem::NoTransport);
     }
     // The entry layer comes on top; layers are counted in a byte.
-    if specs.len() > 254 {
+    if specs.len() > 253 {
         problems.push(PlanProblem::TooManyLayers(specs.len()));
     }
     check_pairs(&specs, problems);
@@ -44,11 +44,8 @@ pub(super) fn check(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     check_addresses(plan, problems);
     check_sizes(plan, problems);
     check_times(plan, problems);
-    check_overrides(plan, problems);
+    plan.protocols.iter().for_each(|config| config.check(plan, problems));
     check_windows(plan, problems);
-    check_merge_detection(plan, problems);
-    check_primary(plan, problems);
-    check_synchrony(plan, problems);
 }
 
 /// No two layers may be taken for each other.
@@ -93,8 +90,8 @@ fn may_share(service: Facility) -> bool {
         | Facility::StateTransfer
         | Facility::PrimaryViews
         | Facility::TotalOrder
-        | Facility::Counters
-        | Facility::Locks => false,
+        | Facility::Admission
+        | Facility::Service(_) => false,
     }
 }
 
@@ -194,21 +191,14 @@ fn check_addresses(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
         Some(TransportConfig::Tcp(c)) => ("TCP", c.bind_addr, c.external_addr),
         Some(TransportConfig::InProcess(_)) | None => return,
     };
-    for p in &plan.protocols {
-        match p {
-            ProtocolConfig::Mping(c) => {
-                check_group("MPING", c.mcast_addr, problems);
-                let own = c.bind_addr.as_ref().or(bind.as_ref());
-                check_version(name, own, "MPING.mcast_addr", c.mcast_addr, problems);
-            }
-            ProtocolConfig::TcpPing(c) => {
-                for host in &c.initial_hosts {
-                    let ip = Some(host.ip());
-                    check_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
-                }
-            }
-            _ => {}
-        }
+    if let Some(c) = plan.config::<MpingConfig>() {
+        check_group("MPING", c.mcast_addr, problems);
+        let own = c.bind_addr.as_ref().or(bind.as_ref());
+        check_version(name, own, "MPING.mcast_addr", c.mcast_addr, problems);
+    }
+    for host in plan.config::<TcpPingConfig>().iter().flat_map(|c| &c.initial_hosts) {
+        let ip = host.addr().map(|at| at.ip());
+        check_version(name, bind.as_ref(), "TCPPING.initial_hosts", ip, problems);
     }
     let own = told.or(bind.as_ref().and_then(BindAddr::literal));
     if let Some(addr) = own.filter(IpAddr::is_unspecified) {
@@ -313,7 +303,7 @@ fn check_sizes(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 }
 
 /// MERGE3 must know whether a multicast reaches members of other views.
-fn check_merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+pub(super) fn merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(transport) = plan.transport() else { return };
     let multicast = value::<bool>(plan, "MERGE3", "multicast");
     if multicast == Some(true) && !transport.multicasts() {
@@ -327,19 +317,9 @@ fn check_merge_detection(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 }
 
 /// Settings that another one overrides are no error: JGroups' files have them.
-fn check_overrides(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
-    for config in &plan.protocols {
-        let overridden = match config {
-            ProtocolConfig::Mfc(c) => c.overridden(),
-            ProtocolConfig::Ufc(c) => c.overridden(),
-            _ => continue,
-        };
-        let doubtful = |what| {
-            let what = format!("{}: {what}", config.name());
-            PlanProblem::Doubtful { what }
-        };
-        problems.extend(overridden.into_iter().map(doubtful));
-    }
+pub(super) fn overrides(protocol: &str, overridden: Vec<String>, problems: &mut Vec<PlanProblem>) {
+    let doubtful = |what| PlanProblem::Doubtful { what: format!("{protocol}: {what}") };
+    problems.extend(overridden.into_iter().map(doubtful));
 }
 
 /// NAKACK4 and UNICAST4: windows that bound what is sent need a size, and what they make needless is
@@ -411,7 +391,7 @@ fn check_times(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 
 /// What cannot be guessed must be given: with a quorum that is too small two groups that start apart
 /// would both be primary.
-fn check_primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+pub(super) fn primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let Some(quorum) = value::<u32>(plan, "PRIMARY", "quorum") else { return };
     if quorum == 0 {
         let what = "PRIMARY.quorum is not set: give the number of members that the first primary \
@@ -430,7 +410,7 @@ fn check_primary(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
 }
 
 /// Views are installed together only where members keep what the others may lack.
-fn check_synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+pub(super) fn synchrony(plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
     let wanted = value::<bool>(plan, "GMS", "view_synchrony") == Some(true);
     if wanted && plan.capabilities() & capabilities::VIEW_SYNCHRONY == 0 {
         let what = "GMS.view_synchrony=true needs NAKACK2 with discard_delivered_msgs=false: members \

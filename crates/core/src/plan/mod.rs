@@ -9,24 +9,27 @@ mod config;
 mod diag;
 mod presets;
 mod problem;
+mod registry;
 
-pub use config::Build;
-pub use config::ProtocolConfig;
-pub use diag::DiagConfig;
-pub use diag::PREFIX as DIAG_PREFIX;
-pub use diag::Secret;
+pub use config::{ProtocolConfig, ProtocolFactory};
+pub use diag::{DiagConfig, PREFIX as DIAG_PREFIX, Secret};
 pub use problem::PlanProblem;
+pub use registry::Registry;
 
-use crate::Facility;
-use crate::Protocol;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::flow::MfcConfig;
+use crate::protocols::gms::GmsConfig;
 use crate::protocols::reliable::Nakack2Config;
+use crate::protocols::sequencer::SequencerConfig;
+use crate::protocols::stable::StableConfig;
 use crate::protocols::transport::TransportConfig;
-use crate::types::attributes::Attributes;
-use crate::types::attributes::ByteSize;
-use crate::types::attributes::nearest;
+use crate::services::rpc::Correlator;
+use crate::stack::net::Listener;
+use crate::stack::provider::DiscoveryProvider;
+use crate::types::attributes::{Attributes, ByteSize, nearest};
 use crate::types::capabilities;
+use crate::wire::ProtId;
+use crate::{Facility, Protocol};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -41,6 +44,8 @@ pub struct StackPlan {
     /// The settings of the diagnostics handler. They are attributes of the transport, named
     /// `diag.enabled` and so on.
     pub diag: DiagConfig,
+    /// The wire format. Default: that of JGroups 5.5.
+    pub wire: crate::wire::Context,
     /// Changes that could not be made, reported by [`StackPlan::validate`] with the rest.
     mistakes: Vec<PlanProblem>,
 }
@@ -63,6 +68,26 @@ impl StackPlan {
         self.protocols.iter_mut().find(|p| p.name().eq_ignore_ascii_case(protocol))
     }
 
+    /// Returns the configuration of type `F`, if the plan has that protocol.
+    #[must_use]
+    pub fn config<F: ProtocolFactory>(&self) -> Option<&F> {
+        self.protocols.iter().find_map(ProtocolConfig::get)
+    }
+
+    /// Returns the listeners that a driver must bind, by protocol id.
+    pub fn listeners(&self) -> impl Iterator<Item = (ProtId, Listener)> {
+        self.protocols
+            .iter()
+            .filter_map(|p| p.listener().and_then(|l| Some((p.build().spec().id?, l))))
+    }
+
+    /// Creates the discovery providers that a driver must run, by protocol id.
+    pub fn providers(&self) -> impl Iterator<Item = (ProtId, Box<dyn DiscoveryProvider>)> {
+        self.protocols
+            .iter()
+            .filter_map(|p| p.provider().and_then(|d| Some((p.build().spec().id?, d))))
+    }
+
     /// The configuration of the transport, if the plan has one.
     #[must_use]
     pub fn transport(&self) -> Option<TransportConfig> {
@@ -75,7 +100,7 @@ impl StackPlan {
         if protocol.eq_ignore_ascii_case(self.entry.protocol()) {
             return Some(&self.entry);
         }
-        self.find(protocol)?.attributes()
+        Some(&**self.find(protocol)?)
     }
 
     /// The name of an attribute of the diagnostics handler, if it is one of the transport that is
@@ -87,28 +112,11 @@ impl StackPlan {
 
     /// What a member with this stack can do beyond JGroups, as its identity says (see [`crate::types::capabilities`]).
     #[must_use]
-    pub fn capabilities(&self) -> u8 {
-        let of = |p: &ProtocolConfig| match p {
-            ProtocolConfig::Nakack2(config) if !config.discard_delivered_msgs => {
-                capabilities::TAIL_REPAIR
-            }
-            ProtocolConfig::Stable(_) => capabilities::REFERENCE_DIGESTS,
-            ProtocolConfig::Rsvp(_) => capabilities::FLUSH,
-            ProtocolConfig::Primary(_) => capabilities::PRIMARY,
-            ProtocolConfig::Counter(_) => capabilities::COUNTS,
-            ProtocolConfig::Lock(_) => capabilities::LOCKS,
-            ProtocolConfig::VerifySuspect2(_) | ProtocolConfig::VerifySuspect(_) => {
-                capabilities::VERIFIES
-            }
-            _ => 0,
-        };
-        let all = self.protocols.iter().map(of).fold(0, |all, bit| all | bit);
-        let wanted = self.protocols.iter().any(|p| match p {
-            ProtocolConfig::Gms(config) => config.view_synchrony,
-            // A view must have one place in the order (decision 042).
-            ProtocolConfig::Sequencer(_) => true,
-            _ => false,
-        });
+    pub fn capabilities(&self) -> u32 {
+        let all = self.protocols.iter().fold(0, |all, p| all | p.capabilities());
+        // With total order, a view must have one position in the order (decision 042).
+        let wanted = self.config::<GmsConfig>().is_some_and(|c| c.view_synchrony)
+            || self.config::<SequencerConfig>().is_some();
         let able = all & capabilities::TAIL_REPAIR != 0;
         if wanted && able { all | capabilities::VIEW_SYNCHRONY } else { all }
     }
@@ -121,12 +129,7 @@ impl StackPlan {
                 PlanProblem::no_such_attribute(self.diag.protocol(), name, Some(&self.diag))
             });
         }
-        let Some(settings) = self.settings(protocol) else {
-            return Err(match self.find(protocol) {
-                Some(custom) => PlanProblem::no_such_attribute(custom.name(), attribute, None),
-                None => self.no_such(protocol),
-            });
-        };
+        let settings = self.settings(protocol).ok_or_else(|| self.no_such(protocol))?;
         settings.show(attribute).ok_or_else(|| {
             PlanProblem::no_such_attribute(settings.protocol(), attribute, Some(settings))
         })
@@ -144,11 +147,7 @@ impl StackPlan {
         {
             &mut self.entry
         } else {
-            let config = self.find_mut(protocol).ok_or(missing)?;
-            let name = config.name();
-            config
-                .attributes_mut()
-                .ok_or_else(|| PlanProblem::no_such_attribute(name, attribute, None))?
+            &mut **self.find_mut(protocol).ok_or(missing)?
         };
         let protocol = settings.protocol();
         settings.set(attribute, value).map_err(|error| PlanProblem::Attribute { protocol, error })
@@ -226,32 +225,27 @@ impl StackPlan {
         // commands of the application.
         if layers.iter().any(|l| l.spec().provides.contains(&Facility::Membership)) {
             layers.push(Box::new(Admission::new(self.entry.clone())));
+            layers.push(Box::new(Correlator::default()));
         }
         Ok(layers)
     }
 
     /// With what follows from the configuration of other protocols.
     fn completed(&self, config: &ProtocolConfig) -> ProtocolConfig {
-        match config {
-            ProtocolConfig::Nakack2(c) if c.own_limit.0 == 0 => {
+        match config.get::<Nakack2Config>() {
+            Some(c) if c.own_limit.0 == 0 => {
                 let own_limit = ByteSize(self.own_limit());
                 Nakack2Config { own_limit, ..c.clone() }.into()
             }
-            other => other.clone(),
+            _ => config.clone(),
         }
     }
 
     /// What may be multicast before some of it must be stable: one round that is complete, one that
     /// is not, one that was lost, and what is on its way. 0 if there are no rounds by volume.
     fn own_limit(&self) -> u64 {
-        let (mut round, mut credits) = (0u64, 0u64);
-        for p in &self.protocols {
-            match p {
-                ProtocolConfig::Stable(c) => round = c.max_bytes.0,
-                ProtocolConfig::Mfc(c) => credits = c.max_credits.0,
-                _ => {}
-            }
-        }
+        let round = self.config::<StableConfig>().map_or(0, |c| c.max_bytes.0);
+        let credits = self.config::<MfcConfig>().map_or(0, |c| c.max_credits.0);
         match round {
             0 => 0,
             _ => round.saturating_mul(3).saturating_add(credits.saturating_mul(2)),

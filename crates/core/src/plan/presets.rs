@@ -3,34 +3,22 @@
 //! state are the protocols' defaults. RSVP is on top of all of them, as it says nothing unless it is
 //! used.
 
-use super::ProtocolConfig;
-use super::StackPlan;
+use super::{ProtocolConfig, StackPlan};
+use crate::Endpoint;
 use crate::protocols::barrier::BarrierConfig;
-use crate::protocols::discovery::LocalPingConfig;
-use crate::protocols::discovery::MpingConfig;
-use crate::protocols::discovery::PingConfig;
-use crate::protocols::discovery::TcpPingConfig;
-use crate::protocols::failure::FdAll3Config;
-use crate::protocols::failure::FdSock2Config;
-use crate::protocols::failure::VerifySuspect2Config;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
+use crate::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
+use crate::protocols::failure::{FdAll3Config, FdSock2Config, VerifySuspect2Config};
+use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::protocols::frag::Frag2Config;
 use crate::protocols::gms::GmsConfig;
 use crate::protocols::merge3::Merge3Config;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::Nakack4Config;
-use crate::protocols::reliable::Unicast3Config;
-use crate::protocols::reliable::Unicast4Config;
+use crate::protocols::reliable::{Nakack2Config, Nakack4Config, Unicast3Config, Unicast4Config};
 use crate::protocols::rsvp::RsvpConfig;
 use crate::protocols::stable::StableConfig;
 use crate::protocols::state::StateTransferConfig;
-use crate::protocols::transport::InProcessConfig;
-use crate::protocols::transport::TcpConfig;
-use crate::protocols::transport::UdpConfig;
+use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
 use crate::types::attributes::ByteSize;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 use core::time::Duration;
 
 const fn ms(n: u64) -> Duration {
@@ -56,14 +44,14 @@ impl StackPlan {
 
     /// Streams, members found by asking `initial_hosts`: JGroups' tcp.xml.
     #[must_use]
-    pub fn tcp(initial_hosts: impl IntoIterator<Item = SocketAddr>) -> Self {
+    pub fn tcp(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
         Values::TCP.over_tcp(initial_hosts)
     }
 
     /// As [`StackPlan::tcp`], with NAKACK4 and UNICAST4, whose windows stand in for STABLE and flow
     /// control: JGroups' tcp-new.xml.
     #[must_use]
-    pub fn tcp_new(initial_hosts: impl IntoIterator<Item = SocketAddr>) -> Self {
+    pub fn tcp_new(initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> Self {
         Values::TCP_NEW.over_tcp(initial_hosts)
     }
 
@@ -159,9 +147,9 @@ impl Values {
         StackPlan::new(protocols)
     }
 
-    fn over_tcp(&self, initial_hosts: impl IntoIterator<Item = SocketAddr>) -> StackPlan {
+    fn over_tcp(&self, initial_hosts: impl IntoIterator<Item: Into<Endpoint>>) -> StackPlan {
         let discovery = TcpPingConfig {
-            initial_hosts: initial_hosts.into_iter().collect(),
+            initial_hosts: initial_hosts.into_iter().map(Into::into).collect(),
             join_wait: self.join_timeout,
             ..TcpPingConfig::default()
         };

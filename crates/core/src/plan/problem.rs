@@ -1,9 +1,7 @@
 //! What can be wrong with a plan, in words that name the fix.
 
 use crate::Facility;
-use crate::types::attributes::AttrError;
-use crate::types::attributes::Attributes;
-use crate::types::attributes::nearest;
+use crate::types::attributes::{AttrError, Attributes, nearest};
 use alloc::string::String;
 use core::fmt;
 

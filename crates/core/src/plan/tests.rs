@@ -1,18 +1,13 @@
 //! Tests of plans.
 
 use super::*;
-use crate::Facility;
-use crate::Interests;
-use crate::Spec;
-use crate::protocols::failure::FdAll3Config;
-use crate::protocols::failure::VerifySuspect2Config;
+use crate::protocols::failure::{FdAll3Config, VerifySuspect2Config};
 use crate::protocols::faults::DiscardConfig;
 use crate::protocols::state::StateTransferConfig;
-use crate::protocols::transport::InProcessConfig;
-use crate::protocols::transport::TcpConfig;
-use crate::protocols::transport::UdpConfig;
+use crate::protocols::transport::{InProcessConfig, TcpConfig, UdpConfig};
 use crate::types::attributes::AttrError;
 use crate::wire::ProtId;
+use crate::{Facility, Interests, Spec};
 use alloc::string::ToString;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -31,6 +26,7 @@ const PLAIN: Spec = Spec {
     name: "PAPER",
     id: None,
     interests: Interests {
+        payloads: crate::Traffic::None,
         down: crate::Traffic::None,
         up: crate::Traffic::None,
         up_with: None,
@@ -112,7 +108,7 @@ fn the_presets_have_the_values_of_the_files_of_jgroups() {
 
 #[test]
 fn the_new_presets_have_windows_in_place_of_credits() {
-    let (udp, tcp) = (StackPlan::udp_new(), StackPlan::tcp_new([]));
+    let (udp, tcp) = (StackPlan::udp_new(), StackPlan::tcp_new(None::<SocketAddr>));
     let values = [
         ("NAKACK4", "capacity", "6000", "8192"),
         ("NAKACK4", "xmit_interval", "500ms", "1000ms"),
@@ -151,11 +147,11 @@ fn what_makes_no_sense_beside_windows_is_said() {
 #[test]
 fn the_entry_layer_is_on_top_and_its_settings_go_by_its_name() {
     let mut plan = StackPlan::in_process();
-    plan.set("entry", "max_waiting", "7").unwrap();
+    plan.set("admission", "max_waiting", "7").unwrap();
     assert_eq!(plan.get("ADMISSION", "max_waiting").unwrap(), "7");
     let layers = plan.build().ok().unwrap();
-    assert_eq!(layers.last().map(|l| l.spec().name), Some("ADMISSION"));
-    assert_eq!(layers.len(), plan.protocols.len() + 1);
+    let added: Vec<_> = layers[plan.protocols.len()..].iter().map(|l| l.spec().name).collect();
+    assert_eq!(added, ["ADMISSION", "RPC"]);
 }
 
 #[test]
@@ -168,7 +164,7 @@ fn fragments_as_large_as_the_credit_are_doubted_but_built() {
 
 #[test]
 fn merge_detection_must_know_that_a_stream_transport_has_no_multicast() {
-    let plan = StackPlan::tcp([]).with("MERGE3", "multicast", "true");
+    let plan = StackPlan::tcp(None::<SocketAddr>).with("MERGE3", "multicast", "true");
     assert_eq!(errors(&plan).len(), 1);
 }
 
@@ -177,7 +173,10 @@ fn attributes_are_read_and_set_by_name() {
     let mut plan = StackPlan::udp();
     plan.set("udp", "mcast_port", "5000").unwrap();
     assert_eq!(plan.get("UDP", "mcast_port").unwrap(), "5000");
-    assert!(matches!(plan.find("UDP"), Some(ProtocolConfig::Udp(c)) if c.mcast_port == 5000));
+    assert!(
+        plan.config::<crate::protocols::transport::UdpConfig>()
+            .is_some_and(|c| c.mcast_port == 5000)
+    );
 }
 
 #[test]
@@ -229,7 +228,7 @@ fn addresses_of_both_versions_of_ip_do_not_go_together() {
     let udp = StackPlan::udp().with("UDP", "bind_addr", "::1");
     assert_eq!(mixed(udp.clone()), 0, "the default group follows the address");
     assert_eq!(mixed(udp.with("UDP", "mcast_addr", "239.8.8.8")), 1);
-    let hosts = ["[::1]:7800", "[::1]:7801"].map(|h| h.parse().unwrap());
+    let hosts = ["[::1]:7800", "[::1]:7801"].map(|h| h.parse::<SocketAddr>().unwrap());
     assert_eq!(mixed(StackPlan::tcp(hosts).with("TCP", "bind_addr", "127.0.0.1")), 2);
     assert_eq!(mixed(StackPlan::tcp(hosts).with("TCP", "bind_addr", "LOOPBACK")), 0);
     let mping = StackPlan::tcp_mping().with("MPING", "mcast_addr", "ff0e::5:6:7");
@@ -332,12 +331,12 @@ fn a_custom_protocol_bears_the_name_that_the_plan_gives_it() {
 
 #[test]
 fn every_protocol_is_found_by_its_name() {
-    for config in ProtocolConfig::all() {
-        let found = ProtocolConfig::named(&config.name().to_lowercase());
+    for config in Registry::default().iter() {
+        let found = Registry::default().get(&config.name().to_lowercase());
         assert_eq!(found.map(|c| c.name()), Some(config.name()));
         assert_eq!(config.build().spec().name, config.name());
     }
-    assert!(ProtocolConfig::named("NOSUCH").is_none());
+    assert!(Registry::default().get("NOSUCH").is_none());
 }
 
 #[test]

@@ -4,15 +4,10 @@
 //! layer has to: a member cuts its history at the end of a turn, when no message is on its way
 //! through the stack, and the request for the state stands in the application's queue exactly where
 //! the cut is. What is left are the two times, which [`StateTransfer`](super::state::StateTransfer)
-//! asks for; without BARRIER in the stack it uses the defaults (docs/decisions/013).
+//! asks for; without BARRIER in the stack it uses the defaults (docs/internals/decisions/013).
 
-use crate::Replied;
-use crate::Group;
-use crate::Query;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
+use crate::{Group, Query, Replied};
 use core::time::Duration;
 
 crate::attributes! {
@@ -55,7 +50,9 @@ impl Protocol for Barrier {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
-            Query::Barrier(reply) => reply.send((self.config.flush_timeout, self.config.max_close_time)),
+            Query::Barrier(reply) => {
+                reply.send((self.config.flush_timeout, self.config.max_close_time))
+            }
             _ => None,
         }
     }

@@ -1,28 +1,10 @@
 //! The upper boundary of a stack: what the application asks, and what it is told.
 
-use crate::Consumed;
-use crate::Message;
-use crate::MessageRun;
-use crate::OpId;
-use crate::PrimaryStatus;
-use crate::Suspicion;
-use crate::SyncLevel;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::services::counter::CounterCall;
-use crate::services::counter::CounterFailure;
-use crate::services::lock::LockCall;
-use crate::services::lock::LockFailure;
-use crate::services::lock::LockLoss;
-use crate::services::lock::LockStatus;
-use crate::services::rpc::Call;
-use crate::services::rpc::CallAnswer;
-use crate::services::rpc::CallOutcome;
-use crate::services::rpc::Requested;
-use crate::wire;
-use alloc::boxed::Box;
+use crate::types::send::SendRequest;
+use crate::{
+    AnyValue, Consumed, MessageBatch, Notice, OpId, Operation, PrimaryStatus, SendRefusal,
+    ServiceRequest, Suspicion, Time, Uuid, View, ViewId,
+};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -31,7 +13,6 @@ use core::time::Duration;
 
 /// A request of the application (or of the driver on its behalf).
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Command {
     /// Join `cluster`. Answered by [`AppEvent::View`] with the first view, or
     /// [`AppEvent::ConnectFailed`].
@@ -46,20 +27,9 @@ pub enum Command {
     /// The call is no longer wanted: a message that was not admitted is withdrawn
     /// ([`SendRefusal::Withdrawn`]); one that was goes out, and only the wait ends.
     Cancel(OpId),
-    /// Call a method at other members. Answered with [`OpResult::Called`].
-    Call(Box<Call>),
-    /// The answer to [`AppEvent::Requested`].
-    AnswerRequest {
-        /// The number of the request.
-        request: u64,
-        /// What is answered.
-        answer: CallAnswer,
-    },
-    /// Do something with a counter. Answered with [`OpResult::Counted`].
-    Counter(CounterCall),
-    /// Acquire a lock, give it back, or ask who has it. Answered with [`OpResult::Locked`],
-    /// [`OpResult::Unlocked`] or [`OpResult::LockStatus`]; what is lost is told with [`AppEvent::LockLost`].
-    Lock(LockCall),
+    /// Passes a request to a service. Completes with [`OpResult::Service`], or with
+    /// [`OpResult::Refused`] if the channel is closed or the stack lacks the service.
+    Operation(Operation),
     /// Wait until everybody has delivered all multicasts that anybody had sent before this call.
     /// Answered with [`OpResult::Synced`].
     Flush {
@@ -159,7 +129,7 @@ pub struct FetchedState {
     /// What it gave; `None` also for a state that came in parts.
     pub state: Option<Bytes>,
     /// The multicasts that it contains.
-    pub contains: crate::protocols::state::Contents,
+    pub contains: crate::types::state_contents::Contents,
 }
 
 /// Why there is no state.
@@ -229,53 +199,13 @@ pub enum StateOutcome {
     Behind,
 }
 
-/// A message to send, and how.
-#[derive(Debug)]
-pub struct SendRequest {
-    /// The call to answer with [`AppEvent::Resolved`]; `None`: nobody waits.
-    pub op: Option<OpId>,
-    /// The message. Headers and source are set by the stack.
-    pub message: wire::Message,
-    /// Refuse instead of waiting: answer [`SendRefusal::WouldBlock`].
-    pub try_only: bool,
-    /// Withdraw the message if it is not admitted by then.
-    pub deadline: Option<Time>,
-    /// Wait for acknowledgements.
-    pub sync: Option<AckOptions>,
-}
-
-/// A synchronous send.
-#[derive(Clone, Debug)]
-pub struct AckOptions {
-    /// What counts as received.
-    pub level: SyncLevel,
-    /// How long to wait from the call on; `None`: for ever.
-    pub timeout: Option<Duration>,
-    /// Whom to wait for; `None`: everybody the message goes to.
-    pub to: Option<Vec<Uuid>>,
-}
-
-/// A synchronous send on its way to RSVP.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SyncRequest {
-    /// What counts as received.
-    pub level: SyncLevel,
-    /// When the wait ends; `None`: never.
-    pub until: Option<Time>,
-    /// Whom to wait for; `None`: everybody the message goes to.
-    pub to: Option<Vec<Uuid>>,
-}
-
 /// What the application is told, in order.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum AppEvent {
     /// A view was installed.
     View(Arc<View>),
     /// Messages.
-    Deliver(Delivery),
-    /// The same of messages that differ in payload alone; [`Delivery::from`] makes one of the other.
-    Run(MessageRun),
+    Deliver(MessageBatch),
     /// A call ended.
     Resolved {
         /// The call.
@@ -359,9 +289,8 @@ pub enum AppEvent {
         /// Who asks.
         by: Uuid,
     },
-    /// A member calls a method of the application. To be answered by
-    /// [`Command::AnswerRequest`]; what is told before this event need not have been sent before it.
-    Requested(Box<Requested>),
+    /// A notification from a service.
+    Notice(Notice),
     /// A call for a state ended. Messages that the state contains are not told any more.
     StateFetched {
         /// The call.
@@ -407,13 +336,6 @@ pub enum AppEvent {
         /// Why, in words.
         why: Arc<str>,
     },
-    /// What was acquired by the call `hold` is not had any more, although it was not given back.
-    LockLost {
-        /// The call by which it was acquired.
-        hold: OpId,
-        /// Why.
-        why: LockLoss,
-    },
     /// A synchronous send is about to wait for a member of another toolkit that has acknowledged
     /// nothing so far and may have no RSVP. Told once.
     MayHaveNoRsvp {
@@ -434,53 +356,33 @@ pub enum AppEvent {
     },
 }
 
-/// Messages handed to the application.
-#[derive(Debug)]
-pub struct Delivery {
-    /// The sender.
-    pub from: Uuid,
-    /// To the group or to this member.
-    pub multicast: bool,
-    /// The messages with their receipts.
-    pub messages: Vec<Message>,
-}
-
-impl Delivery {
-    /// What to submit when all of it is consumed.
-    #[must_use]
-    pub fn consumed(&self) -> Vec<Consumed> {
-        let mut out: Vec<Consumed> = Vec::new();
-        for m in &self.messages {
-            let one = Consumed::one(self.from, m.receipt);
-            let absorbed = out.last_mut().is_some_and(|last| last.absorb(&one));
-            if !absorbed {
-                out.push(one);
-            }
-        }
-        out
-    }
-}
-
 /// How a send ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OpResult {
     /// Flow control admitted the message; it will be delivered to every member that stays.
     Sent,
     /// A synchronous send ended.
     Synced(SyncOutcome),
-    /// A call of a method ended.
-    Called(CallOutcome),
-    /// Something was asked of a counter.
-    Counted(Result<i64, CounterFailure>),
-    /// A lock was acquired, with this token, or not.
-    Locked(Result<u64, LockFailure>),
-    /// A lock was given back.
-    Unlocked(Result<(), LockFailure>),
-    /// Somebody asked who has a lock.
-    LockStatus(Result<LockStatus, LockFailure>),
+    /// A service completed an operation; see [`OpResult::output`].
+    Service(AnyValue),
     /// It was not sent.
     Refused(SendRefusal),
+}
+
+impl OpResult {
+    /// Returns the result of an operation whose request was an `R`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the operation was refused. A result of any other type means that the
+    /// stack's service of that id is not the expected one: [`SendRefusal::NoService`].
+    pub fn output<R: ServiceRequest>(self) -> Result<R::Output, SendRefusal> {
+        match self {
+            OpResult::Service(value) => value.take().ok_or(SendRefusal::NoService(R::SERVICE)),
+            OpResult::Refused(why) => Err(why),
+            OpResult::Sent | OpResult::Synced(_) => Err(SendRefusal::NoService(R::SERVICE)),
+        }
+    }
 }
 
 /// Running totals of the requests in a driver's queue.
@@ -523,42 +425,4 @@ pub enum SyncEnd {
     Closed,
     /// The caller gave the wait up; the message stays sent.
     Abandoned,
-}
-
-/// Why a message was not sent. None of these uses up a sequence number.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SendRefusal {
-    /// The channel is closed, or not yet connected.
-    Closed,
-    /// The destination is not in the view.
-    NotMember(Uuid),
-    /// The message is larger than this stack can carry.
-    TooLarge {
-        /// Its payload.
-        size: u64,
-        /// The limit.
-        limit: u64,
-    },
-    /// It would have to wait, and was not to.
-    WouldBlock {
-        /// Who limits it.
-        by: Vec<Uuid>,
-    },
-    /// The deadline came before it was admitted.
-    NotSent {
-        /// Who limited it.
-        by: Vec<Uuid>,
-    },
-    /// The call was given up before it was admitted.
-    Withdrawn,
-    /// So many calls of this member are unanswered.
-    TooManyCalls {
-        /// The limit.
-        limit: u64,
-    },
-    /// Acknowledgements were asked for, and no layer of this stack collects them.
-    NoRsvp,
-    /// This member's view is not the primary one, and PRIMARY is configured to refuse.
-    NotPrimary,
 }

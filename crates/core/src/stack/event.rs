@@ -1,20 +1,10 @@
 //! What layers tell each other (events, in order, changing state) and ask each other (queries,
 //! answered at once by `&self`).
 
-use crate::Digest;
-use crate::OpId;
-use crate::Suspicion;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::Withdrawal;
-use crate::services::counter::CounterCall;
-use crate::services::lock::LockCall;
-use crate::stack::app::AnswerState;
-use crate::stack::app::FetchState;
-use crate::stack::app::TakeState;
+use crate::stack::app::{AnswerState, FetchState, TakeState};
 use crate::types::suspensions::Suspension;
 use crate::wire::PingData;
+use crate::{AnyValue, Digest, OpId, Suspicion, Uuid, View, ViewId, Withdrawal};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -36,10 +26,8 @@ macro_rules! contracts {
         #[derive(Clone, Debug)]
         pub enum Event {
             $($(#[$doc])* $variant($contract),)*
-    /// Down, from the entry layer to COUNTER: something is asked of a counter.
-    Counter(CounterCall),
-    /// Down, from the entry layer to LOCK: the application wants something of a lock.
-    Lock(LockCall),
+            /// An event of a protocol defined outside this crate.
+            Extension(AnyValue),
         }
 
         $(impl From<$contract> for Event {
@@ -355,4 +343,3 @@ impl Event {
         Event::State(StateEvent::Skipped { of, after: seqno.saturating_sub(1), last: seqno })
     }
 }
-

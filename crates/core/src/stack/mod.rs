@@ -6,11 +6,15 @@
 
 pub mod app;
 mod awake;
+pub mod context;
 pub mod event;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod net;
+pub mod operation;
+mod payloads;
 pub mod protocol;
+pub mod provider;
 pub mod query;
 pub mod queued;
 mod run;
@@ -20,34 +24,22 @@ mod tests;
 pub mod timers;
 pub mod trace;
 
-pub(crate) use run::Loopback;
-pub(crate) use run::Work;
+pub(crate) use run::{Loopback, Work};
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
+use crate::types::send;
+use crate::{Facility, FlowEvent, MembershipEvent, MessageBatch, ServiceId};
 use awake::Awake;
 
-use crate::AppEvent;
-use crate::Command;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Group;
-use crate::GroupChange;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::{Query, Reply};
-use crate::Rng;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::stack::net::NetEvent;
-use crate::stack::net::NetOp;
+use crate::stack::net::{NetEvent, NetOp};
 use crate::stack::protocol::Interests;
 use crate::stack::timers::Timers;
 use crate::types::batch::Marks;
 use crate::types::foreign_traffic::ForeignTrafficLog;
 use crate::types::message_run;
+use crate::{
+    AppEvent, Command, Dir, DropReason, Event, Group, GroupChange, MessageRun, Protocol, Query,
+    Reply, Rng, Time, Trace, Uuid,
+};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -84,6 +76,7 @@ pub struct Stack {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LayerInfo {
     name: &'static str,
+    id: Option<crate::wire::ProtId>,
     interests: Interests,
     marks: Marks,
 }
@@ -91,6 +84,10 @@ pub(crate) struct LayerInfo {
 /// Everything a layer reaches through [`crate::Cx`].
 pub(crate) struct Inner {
     pub(crate) group: Group,
+    /// The layer that takes the application's commands: admission, or else the top layer.
+    pub(crate) admission: usize,
+    /// The layer that provides each service.
+    pub(crate) services: Vec<(ServiceId, usize)>,
     pub(crate) changes: Vec<GroupChange>,
     pub(crate) out: Vec<Work>,
     /// The place of the last message that went down, for the next one.
@@ -129,15 +126,27 @@ impl Stack {
                 let s = l.spec();
                 let mut marks = s.id.map(Marks::of).unwrap_or_default();
                 marks.add(s.interests.up_with.map(Marks::of).unwrap_or_default());
-                LayerInfo { name: s.name, interests: s.interests, marks }
+                LayerInfo { name: s.name, id: s.id, interests: s.interests, marks }
             })
             .collect();
+        let (mut admission, mut services) = (layers.len() - 1, Vec::new());
+        for (index, layer) in layers.iter().enumerate() {
+            for facility in layer.spec().provides {
+                match facility {
+                    Facility::Admission => admission = index,
+                    Facility::Service(id) => services.push((*id, index)),
+                    _ => {}
+                }
+            }
+        }
         Stack {
             layers,
             info,
             work: Vec::new(),
             inner: Inner {
                 group: Group::new(env.local, env.name, env.physical),
+                admission,
+                services,
                 changes: Vec::new(),
                 out: Vec::new(),
                 spare: None,
@@ -172,8 +181,12 @@ impl Stack {
                 }
                 self.push_event(Dir::Down, Event::Membership(MembershipEvent::Connect));
             }
-            Command::Disconnect => self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect)),
-            Command::Overrun(bytes) => self.push_event(Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))),
+            Command::Disconnect => {
+                self.push_event(Dir::Down, Event::Membership(MembershipEvent::Disconnect))
+            }
+            Command::Overrun(bytes) => {
+                self.push_event(Dir::Down, Event::Flow(FlowEvent::Overrun(bytes)))
+            }
             Command::Consumed(list) => {
                 let top = self.layers.len();
                 self.work.extend(list.into_iter().rev().map(|c| Work::Consumed(top, c)));
@@ -185,10 +198,7 @@ impl Stack {
             | Command::Backlog(_)
             | Command::AnswerState(_)
             | Command::TakeState(_)
-            | Command::Call(_)
-            | Command::Counter(_)
-            | Command::Lock(_)
-            | Command::AnswerRequest { .. }) => self.enter_command(now, cmd),
+            | Command::Operation(_)) => self.enter_command(now, cmd),
         }
         self.run(now);
     }
@@ -196,7 +206,7 @@ impl Stack {
     /// Requests of the application to send these messages, one after the other. As
     /// [`Stack::submit`] of each, but our own copies come back when all of them have left, many in
     /// one batch.
-    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = app::SendRequest>) {
+    pub fn submit_sends(&mut self, now: Time, sends: impl IntoIterator<Item = send::SendRequest>) {
         let mut payloads: Vec<Bytes> = Vec::new();
         self.wake(now);
         for mut send in sends {
@@ -213,11 +223,18 @@ impl Stack {
         self.run(now);
     }
 
-    /// As [`Stack::submit_sends`] of multicasts with these payloads and nothing else. None is empty.
-    pub fn submit_run(&mut self, now: Time, payloads: Vec<Bytes>) {
-        self.wake(now);
-        self.send_run(now, payloads);
-        self.run(now);
+    /// Sends messages that the driver has already admitted, as [`Stack::submit_sends`] does.
+    pub fn submit_batch(&mut self, now: Time, batch: MessageBatch) {
+        match batch {
+            MessageBatch::List(list) => {
+                self.submit_sends(now, list.messages.into_iter().map(|m| m.wire.into()));
+            }
+            MessageBatch::Run(run) => {
+                self.wake(now);
+                self.send_run(now, run.payloads);
+                self.run(now);
+            }
+        }
     }
 
     fn send_run(&mut self, now: Time, payloads: Vec<Bytes>) {

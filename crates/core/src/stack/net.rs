@@ -1,10 +1,9 @@
 //! The lower boundary of a stack: frames of messages and connections of the failure detector. What
 //! they are as bytes is the business of the edge ([`crate::node`]).
 
-use crate::Message;
-use crate::Uuid;
-use crate::wire::header::FdSock2Header;
-use crate::wire::{self};
+use super::provider::ProviderRequest;
+use crate::wire::ProtId;
+use crate::{Message, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -26,25 +25,11 @@ pub enum NetOp {
     Frame(OutFrame),
     /// The same of two or more that are a row.
     Run(OutRun),
-    /// FD_SOCK2: connect.
-    MonitorConnect {
-        /// The connection's name from now on.
-        conn: ConnId,
-        /// Where to.
-        to: SocketAddr,
-    },
-    /// FD_SOCK2: send a header on a connection.
-    MonitorSend {
-        /// The connection.
-        conn: ConnId,
-        /// What to say.
-        header: FdSock2Header,
-    },
-    /// FD_SOCK2: close a connection, announced by the graceful-close marker.
-    MonitorClose {
-        /// The connection.
-        conn: ConnId,
-    },
+    /// An operation on the streams of the layer with this protocol id.
+    Stream(ProtId, StreamOp),
+    /// Work for the discovery provider of the layer with this protocol id. A refresh is answered by
+    /// [`NetEvent::Lookup`].
+    Provider(ProtId, ProviderRequest),
     /// Connections to addresses outside this list are no longer needed (after a view change).
     RetainPeers(Vec<SocketAddr>),
     /// The member has left: send what is queued, then close everything gracefully.
@@ -121,37 +106,97 @@ pub enum NetEvent {
     ConnectionRefused(Option<SocketAddr>),
     /// MPING: a request came on discovery's own group.
     Discovery(wire::Message),
-    /// FD_SOCK2: somebody connected to us.
-    MonitorAccepted {
-        /// The new connection.
+    /// An event on the streams of the layer with this protocol id.
+    Stream(ProtId, StreamEvent),
+    /// The addresses that the provider of the layer with this protocol id found; `None` if the
+    /// lookup failed.
+    Lookup(ProtId, Option<Vec<SocketAddr>>),
+}
+
+/// The TCP listener of a layer that owns streams.
+///
+/// Its port is the transport's plus `offset`, or the next free one within `port_range`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The distance from the transport's port.
+    pub offset: u16,
+    /// The number of further ports to try.
+    pub port_range: u16,
+}
+
+/// An operation on a layer's own TCP connections.
+///
+/// Connections use JGroups' handshake and length-prefixed frames. Two members share one physical
+/// connection, whichever of them opened it. It is closed when neither side uses it.
+#[derive(Debug)]
+pub enum StreamOp {
+    /// Opens a handle to a peer's listener. Answered by [`StreamEvent::Connected`] or
+    /// [`StreamEvent::Failed`].
+    Connect {
+        /// The handle, chosen by the layer.
+        conn: ConnId,
+        /// The peer's listener.
+        to: SocketAddr,
+    },
+    /// Sends a frame. It is lost if the connection is gone.
+    Send {
+        /// The handle.
+        conn: ConnId,
+        /// The content of the frame.
+        frame: Bytes,
+    },
+    /// Sends a frame to a peer that has sent one, and keeps the connection open for that peer.
+    Reply {
+        /// The peer's listener.
+        peer: SocketAddr,
+        /// The content of the frame.
+        frame: Bytes,
+    },
+    /// Releases a handle. The last user closes the connection gracefully.
+    Close {
+        /// The handle.
         conn: ConnId,
     },
-    /// FD_SOCK2: our connection stands.
-    MonitorConnected {
-        /// The connection.
+}
+
+/// An event on a layer's own TCP connections.
+#[derive(Debug)]
+pub enum StreamEvent {
+    /// The connection is established.
+    Connected {
+        /// The handle.
         conn: ConnId,
     },
-    /// FD_SOCK2: our connection could not be made.
-    MonitorFailed {
-        /// The connection.
+    /// The connection could not be established.
+    Failed {
+        /// The handle.
         conn: ConnId,
-        /// Nobody listens there (refused), as opposed to no answer.
+        /// Whether the peer's host refused it, rather than not answering.
         refused: bool,
     },
-    /// FD_SOCK2: a header arrived.
-    MonitorFrame {
-        /// The connection.
-        conn: ConnId,
-        /// Who sent it.
-        src: Uuid,
-        /// What it says.
-        header: FdSock2Header,
+    /// A frame arrived.
+    Frame {
+        /// The peer's listener.
+        peer: SocketAddr,
+        /// The content of the frame.
+        frame: Bytes,
     },
-    /// FD_SOCK2: the connection is gone.
-    MonitorClosed {
-        /// The connection.
+    /// The connection has ended.
+    Closed {
+        /// The handle.
         conn: ConnId,
-        /// The peer announced it.
+        /// Whether the peer announced the end.
         graceful: bool,
     },
+}
+
+/// How members reach each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransportKind {
+    /// Datagrams, with IP multicast.
+    Udp,
+    /// Streams, one per pair of members.
+    Tcp,
+    /// A hub inside one process; behaves as datagrams with multicast.
+    InProcess,
 }

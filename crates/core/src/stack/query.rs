@@ -182,8 +182,6 @@ pub enum Query<'a> {
     SendTimeout(Pool, &'a Reply<Duration>),
     /// The level and timeout that apply to a message flagged `RSVP` (RSVP).
     SyncDefaults(&'a Reply<(SyncLevel, Duration)>),
-    /// Temporary.
-    Offers(crate::Facility, &'a Reply<bool>),
     /// The members for which the agreement on the primary view waits (PRIMARY).
     PrimaryAwaits(&'a Reply<Vec<Uuid>>),
     /// Members that have left but still count in a view that this member must succeed (PRIMARY).

@@ -5,13 +5,8 @@
 //! for the earlier messages that it could overtake. The entry layer gives every application message
 //! a serial number, and every layer that queues messages answers [`crate::Query::Queued`].
 
-use crate::Cx;
-use crate::Message;
-use crate::{Query, Replied, Reply};
-use crate::SendToken;
-use crate::Uuid;
 use crate::wire::Flags;
-use crate::wire::{self};
+use crate::{Cx, Message, Query, Replied, Reply, SendToken, Uuid, wire};
 
 /// A sequence of queues that keeps its messages in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

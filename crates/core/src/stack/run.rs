@@ -6,26 +6,14 @@
 //! would let a later message overtake one whose layer emitted something. Copies of our own messages
 //! wait until all of it is done; those of several multicasts come back in one batch.
 
-use crate::MembershipEvent;
-use super::Stack;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Command;
-use crate::Consumed;
-use crate::Cx;
-use crate::Delivery;
-use crate::Dir;
-use crate::Event;
-use crate::Flow;
-use crate::Message;
-use crate::MessageRun;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
+use super::{Stack, payloads};
 use crate::stack::net::NetEvent;
 use crate::types::message_run;
+use crate::wire::ProtId;
+use crate::{
+    AppEvent, Batch, Command, Consumed, Cx, Dir, Event, Flow, MembershipEvent, Message,
+    MessageBatch, MessageList, MessageRun, Operation, RunFlow, SendRefusal, Time, TimerKey, Trace,
+};
 use alloc::boxed::Box;
 
 /// Copies of our own messages, on their way back.
@@ -46,6 +34,7 @@ pub(crate) enum Work {
     RunDown(usize, MessageRun),
     RunUp(usize, MessageRun),
     Event(usize, Dir, Event),
+    Operation(usize, Operation),
     Consumed(usize, Consumed),
     Sent(usize, u64, Result<(), SendRefusal>),
     Timer(usize, TimerKey),
@@ -111,6 +100,7 @@ impl Stack {
             Work::RunDown(from, row) => self.walk_run_down(now, from, row),
             Work::RunUp(from, row) => self.walk_run_up(now, from, row),
             Work::Event(from, dir, ev) => self.walk_event(now, from, dir, ev),
+            Work::Operation(layer, op) => self.enter(now, layer, |p, cx| p.on_operation(op, cx)),
             Work::Consumed(from, c) => self.walk_consumed(now, from, c),
             Work::Sent(layer, key, how) => self.enter(now, layer, |p, cx| p.on_sent(key, how, cx)),
             Work::Timer(layer, key) => self.enter(now, layer, |p, cx| p.on_timer(key, cx)),
@@ -124,29 +114,24 @@ impl Stack {
     }
 
     pub(super) fn enter_command(&mut self, now: Time, cmd: Command) {
-        self.enter(now, self.layers.len() - 1, |p, cx| p.on_command(cmd, cx));
+        self.enter(now, self.inner.admission, |p, cx| p.on_command(cmd, cx));
     }
 
     pub(super) fn enter_net(&mut self, now: Time, ev: NetEvent) {
         self.enter(now, self.net_layer(&ev), |p, cx| p.on_net(ev, cx));
     }
 
-    /// Frames go to the transport; the failure detector's connections and what comes on discovery's
-    /// own group go to the layer of that name.
+    /// Returns the layer that owns an event: the one with its protocol id, or else the transport.
     fn net_layer(&self, ev: &NetEvent) -> usize {
-        let named = |name| self.info.iter().position(|i| i.name == name).unwrap_or(0);
-        match ev {
+        let owner = match ev {
             NetEvent::Frame { .. }
             | NetEvent::Run { .. }
             | NetEvent::Undecodable { .. }
-            | NetEvent::ConnectionRefused(_) => 0,
-            NetEvent::Discovery(_) => named("MPING"),
-            NetEvent::MonitorAccepted { .. }
-            | NetEvent::MonitorConnected { .. }
-            | NetEvent::MonitorFailed { .. }
-            | NetEvent::MonitorFrame { .. }
-            | NetEvent::MonitorClosed { .. } => named("FD_SOCK2"),
-        }
+            | NetEvent::ConnectionRefused(_) => return 0,
+            NetEvent::Discovery(_) => ProtId::MPING,
+            NetEvent::Stream(owner, _) | NetEvent::Lookup(owner, _) => *owner,
+        };
+        self.info.iter().position(|i| i.id == Some(owner)).unwrap_or(0)
     }
 
     /// Runs `f` on a layer, then queues what it emitted.
@@ -197,10 +182,15 @@ impl Stack {
     fn walk_down(&mut self, now: Time, from: usize, mut msg: Box<Message>) {
         let multicast = msg.is_multicast();
         for layer in (0..from).rev() {
-            if !self.info[layer].interests.down.wants(multicast) {
+            let interests = &self.info[layer].interests;
+            let flow = if interests.down.wants(multicast) {
+                self.call(now, layer, |p, cx| p.down(&mut msg, cx))
+            } else if interests.payloads.wants(multicast) {
+                self.call(now, layer, |p, cx| payloads::down(p, &mut msg, cx))
+            } else {
                 continue;
-            }
-            match self.call(now, layer, |p, cx| p.down(&mut msg, cx)) {
+            };
+            match flow {
                 Flow::Stop => {
                     debug_assert!(
                         msg.token.is_none() && msg.headers.is_empty(),
@@ -227,10 +217,13 @@ impl Stack {
                 return;
             }
             let info = &self.info[layer];
-            if !info.interests.up.wants(batch.multicast) && !batch.marks().meets(info.marks) {
+            if info.interests.up.wants(batch.multicast) || batch.marks().meets(info.marks) {
+                self.call(now, layer, |p, cx| p.up(&mut batch, cx));
+            } else if info.interests.payloads.wants(batch.multicast) {
+                self.call(now, layer, |p, cx| payloads::up(p, &mut batch, cx));
+            } else {
                 continue;
             }
-            self.call(now, layer, |p, cx| p.up(&mut batch, cx));
             if !self.inner.out.is_empty() {
                 self.work.push(Work::Up(layer + 1, batch));
                 return self.queue_emissions();
@@ -239,16 +232,16 @@ impl Stack {
         if batch.is_empty() {
             return;
         }
-        self.inner.app.push_back(AppEvent::Deliver(Delivery {
+        self.inner.app.push_back(AppEvent::Deliver(MessageBatch::List(MessageList {
             from: batch.src,
             multicast: batch.multicast,
             messages: batch.take_all(),
-        }));
+        })));
     }
 
     /// The top layer lets all of the row down, or gets its messages as commands.
     fn enter_run(&mut self, now: Time, mut row: MessageRun) {
-        let top = self.layers.len() - 1;
+        let top = self.inner.admission;
         match self.call(now, top, |p, cx| p.run_down(&mut row, cx)) {
             RunFlow::Pass => {
                 self.work.push(Work::RunDown(top, row));
@@ -265,10 +258,15 @@ impl Stack {
     /// `from`: the layer above the first one to visit.
     fn walk_run_down(&mut self, now: Time, from: usize, mut row: MessageRun) {
         for layer in (0..from).rev() {
-            if !self.info[layer].interests.down.wants(true) {
+            let interests = &self.info[layer].interests;
+            let flow = if interests.down.wants(true) {
+                self.call(now, layer, |p, cx| p.run_down(&mut row, cx))
+            } else if interests.payloads.wants(true) {
+                self.call(now, layer, |p, cx| payloads::run(p, Dir::Down, &mut row, cx))
+            } else {
                 continue;
-            }
-            match self.call(now, layer, |p, cx| p.run_down(&mut row, cx)) {
+            };
+            match flow {
                 RunFlow::Split => {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     let messages = row.into_messages().rev();
@@ -289,10 +287,14 @@ impl Stack {
     fn walk_run_up(&mut self, now: Time, first: usize, mut row: MessageRun) {
         for layer in first..self.layers.len() {
             let info = &self.info[layer];
-            if !info.interests.up.wants(true) && !row.marks().meets(info.marks) {
+            let flow = if info.interests.up.wants(true) || row.marks().meets(info.marks) {
+                self.call(now, layer, |p, cx| p.run_up(&mut row, cx))
+            } else if info.interests.payloads.wants(true) {
+                self.call(now, layer, |p, cx| payloads::run(p, Dir::Up, &mut row, cx))
+            } else {
                 continue;
-            }
-            match self.call(now, layer, |p, cx| p.run_up(&mut row, cx)) {
+            };
+            match flow {
                 RunFlow::Split => {
                     debug_assert!(self.inner.out.is_empty(), "a row that was treated comes apart");
                     return self.work.push(Work::Up(layer, row.into_batch()));
@@ -305,7 +307,7 @@ impl Stack {
                 }
             }
         }
-        self.inner.app.push_back(AppEvent::Run(row));
+        self.inner.app.push_back(AppEvent::Deliver(MessageBatch::Run(row)));
     }
 
     /// Down: `from` is the layer above the first one. Up: the first one.
@@ -322,7 +324,9 @@ impl Stack {
                 Dir::Down => layer,
                 Dir::Up => layer + 1,
             };
-            if let (Dir::Up, Event::Membership(MembershipEvent::View(v)), true) = (dir, &ev, self.inner.tracing) {
+            if let (Dir::Up, Event::Membership(MembershipEvent::View(v)), true) =
+                (dir, &ev, self.inner.tracing)
+            {
                 let fact = Trace::ViewPassed { layer: layer as u8, view: v.id };
                 self.inner.traces.push_back((now, fact));
             }

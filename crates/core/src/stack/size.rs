@@ -1,12 +1,8 @@
 //! How large a message may be. That must be known before it is numbered: one that has a number and fits no
 //! datagram holds up all that follow it, for ever.
 
-use crate::Cx;
-use crate::Query;
-use crate::SendRefusal;
-use crate::wire::Body;
-use crate::wire::Encode;
-use crate::wire::{self};
+use crate::wire::{Body, Encode};
+use crate::{Cx, Query, SendRefusal, wire};
 
 /// JGroups' lengths are 32-bit and signed; the rest is for headers.
 pub const LARGEST: u64 = i32::MAX as u64 - 1_000_000;

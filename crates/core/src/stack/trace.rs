@@ -1,13 +1,9 @@
 //! Facts, each stated once, where it happens. The simulator's oracles, transcripts, logs and
 //! counters are all made from these.
 
-use crate::Evidence;
-use crate::Pool;
-use crate::PrimaryStatus;
-use crate::Uuid;
-use crate::ViewId;
 use crate::stack::query::WindowKind;
 use crate::wire::ProtId;
+use crate::{Evidence, Pool, PrimaryStatus, Uuid, ViewId};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;

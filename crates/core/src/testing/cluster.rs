@@ -1,39 +1,22 @@
 //! Several members with flow control, fragmentation, RSVP and the entry layer, on a network without
 //! delay, for tests of those layers together.
 
-use crate::AppEvent;
-use crate::Command;
-use crate::OpId;
-use crate::OpResult;
-use crate::Pool;
-use crate::Protocol;
-use crate::Query;
-use crate::SendRefusal;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::flow::FlowControl;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::protocols::frag::Frag2;
-use crate::protocols::frag::Frag2Config;
-use crate::protocols::rsvp::Rsvp;
-use crate::protocols::rsvp::RsvpConfig;
-use crate::protocols::sequencer::Sequencer;
-use crate::protocols::sequencer::SequencerConfig;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
+use crate::protocols::frag::{Frag2, Frag2Config};
+use crate::protocols::rsvp::{Rsvp, RsvpConfig};
+use crate::protocols::sequencer::{Sequencer, SequencerConfig};
 use crate::services::rpc::Requested;
-use crate::stack::app::Delivery;
-use crate::stack::app::SendRequest;
 use crate::stack::app::SyncOutcome;
 use crate::stack::query::CreditAccount;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
+use crate::testing::solo::{Solo, exchange};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Message;
+use crate::types::send::SendRequest;
+use crate::wire::{Body, Message};
+use crate::{
+    AppEvent, Command, MessageBatch, MessageList, OpId, OpResult, Pool, Protocol, Query,
+    SendRefusal, Time, Trace, Uuid, View,
+};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -52,7 +35,7 @@ pub(crate) struct Cluster {
     /// Whose application takes what is delivered.
     pub(crate) consuming: Vec<bool>,
     /// Delivered and not taken.
-    pub(crate) unread: Vec<Vec<Delivery>>,
+    pub(crate) unread: Vec<Vec<MessageList>>,
     /// Everything delivered: sender and payload.
     pub(crate) delivered: Vec<Vec<(Uuid, Bytes)>>,
     pub(crate) resolved: Vec<Vec<(OpId, OpResult)>>,
@@ -116,6 +99,7 @@ impl Cluster {
                 Box::new(Frag2::new(frag.clone())) as Box<dyn Protocol>,
                 Box::new(Rsvp::new(RsvpConfig::default())),
                 Box::new(Admission::new(AdmissionConfig::default())),
+                Box::new(crate::services::rpc::Correlator::default()),
             ]);
             layers
         };
@@ -225,7 +209,7 @@ impl Cluster {
         let mut consumed = Vec::new();
         for ev in self.members[i].told() {
             match ev {
-                AppEvent::Deliver(d) => {
+                AppEvent::Deliver(MessageBatch::List(d)) => {
                     let bytes = |m: &crate::Message| m.body.as_bytes().cloned().unwrap_or_default();
                     self.delivered[i].extend(d.messages.iter().map(|m| (d.from, bytes(m))));
                     if self.consuming[i] {
@@ -235,7 +219,7 @@ impl Cluster {
                     }
                 }
                 AppEvent::Resolved { op, result } => self.resolved[i].push((op, result)),
-                AppEvent::Requested(request) => self.requested[i].push(*request),
+                AppEvent::Notice(notice) => self.requested[i].extend(notice.body.take()),
                 AppEvent::Blocked { op, by, .. } => self.blocked[i].push((op, by)),
                 _ => {}
             }

@@ -1,35 +1,13 @@
 //! Small stacks for tests of single protocols: a floor that stands for the network, a probe that
 //! records what reaches the top, and a harness with a clock of its own.
 
-use crate::MembershipEvent;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Command;
-use crate::Dir;
-use crate::Env;
-use crate::Event;
-use crate::GroupChange;
-use crate::Message;
-use crate::Query;
-use crate::Stack;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::stack::net::NetEvent;
-use crate::stack::net::NetOp;
-use crate::stack::net::OutFrame;
-use crate::stack::net::Route;
-use crate::stack::protocol::Cx;
-use crate::stack::protocol::Flow;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
-use crate::wire::Flags;
-use crate::wire::Frame;
-use crate::wire::FrameBody;
-use crate::wire::Version;
-use crate::wire::{self};
+use crate::stack::net::{NetEvent, NetOp, OutFrame, Route};
+use crate::stack::protocol::{Flow, Interests, Protocol, Spec, Traffic};
+use crate::wire::{Flags, Frame, FrameBody, Version};
+use crate::{
+    AppEvent, Batch, Command, Cx, Dir, Env, Event, GroupChange, MembershipEvent, Message,
+    MessageBatch, Query, Stack, Time, Uuid, View, wire,
+};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -183,7 +161,12 @@ impl Solo {
     /// Installs a view as GMS would: group facts, then the event down and up through the layers.
     pub(crate) fn install(&mut self, v: Arc<View>) {
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
-        self.stack.inject_event(self.now, self.top, Dir::Down, Event::Membership(MembershipEvent::View(Arc::clone(&v))));
+        self.stack.inject_event(
+            self.now,
+            self.top,
+            Dir::Down,
+            Event::Membership(MembershipEvent::View(Arc::clone(&v))),
+        );
         self.stack.inject_event(self.now, 0, Dir::Up, Event::Membership(MembershipEvent::View(v)));
     }
 
@@ -199,7 +182,7 @@ impl Solo {
 
     /// The application sends.
     pub(crate) fn send(&mut self, m: wire::Message, op: Option<crate::OpId>) {
-        let send = crate::stack::app::SendRequest {
+        let send = crate::types::send::SendRequest {
             op,
             message: m,
             try_only: false,
@@ -225,7 +208,7 @@ impl Solo {
             .collect();
         let body =
             FrameBody::List { dest: None, src: Some(id(from).into()), cluster: None, messages };
-        let frame = Frame { version: Version::OURS, multicast: false, body };
+        let frame = Frame { version: Version::CURRENT, multicast: false, body };
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
@@ -262,7 +245,7 @@ impl Solo {
     pub(crate) fn delivered(&mut self) -> Vec<(Uuid, Bytes)> {
         let mut out = Vec::new();
         for ev in self.told() {
-            if let AppEvent::Deliver(d) = ev {
+            if let AppEvent::Deliver(MessageBatch::List(d)) = ev {
                 let bytes = |m: &Message| m.body.as_bytes().cloned().unwrap_or_default();
                 out.extend(d.messages.iter().map(|m| (d.from, bytes(m))));
             }
@@ -293,7 +276,7 @@ pub(crate) fn exchange(
                         moved = true;
                         let body = FrameBody::Single(m.clone());
                         let multicast = m.is_multicast();
-                        let frame = Frame { version: Version::OURS, multicast, body };
+                        let frame = Frame { version: Version::CURRENT, multicast, body };
                         other.stack.receive(other.now, NetEvent::Frame { frame, from: None });
                     }
                 }

@@ -1,8 +1,7 @@
 //! Configuration attributes: one declaration per attribute yields the typed field, its default, its
 //! documentation and access by JGroups' name.
 
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
@@ -172,18 +171,6 @@ impl<T: AttrValue> AttrValue for Option<T> {
     }
     fn show(&self) -> String {
         self.as_ref().map_or_else(String::new, T::show)
-    }
-}
-
-impl AttrValue for Vec<SocketAddr> {
-    const KIND: &'static str = "addresses with ports, such as 127.0.0.1:7800,127.0.0.1:7801";
-    fn parse(text: &str) -> Option<Self> {
-        let parts = text.split(',').map(str::trim).filter(|p| !p.is_empty());
-        parts.map(|p| p.parse().ok()).collect()
-    }
-    fn show(&self) -> String {
-        let parts: Vec<String> = self.iter().map(ToString::to_string).collect();
-        parts.join(",")
     }
 }
 

@@ -1,9 +1,8 @@
 //! What travels up: messages of one sender, all to the group or all to this member, all regular or
 //! all out of band.
 
-use crate::Message;
-use crate::Uuid;
 use crate::wire::ProtId;
+use crate::{Message, Uuid};
 use alloc::vec::Vec;
 
 /// A set of protocol ids; tells which layers have a header somewhere in a batch.

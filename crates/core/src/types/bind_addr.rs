@@ -2,8 +2,7 @@
 //! knows the interfaces.
 
 use crate::types::attributes::AttrValue;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use core::fmt;
 use core::net::IpAddr;
 

@@ -1,17 +1,16 @@
 //! Who is one of us. Members of this toolkit carry a mark in their identity, so what they can do is
 //! known from the view alone (DECISIONS 2): a UUID of version 8, variant 10, with a fixed 16-bit tag
-//! and 8 capability bits at the end. Java generates version 4, which no tagged identity equals.
+//! and 24 capability bits at the end. Java generates version 4, which no tagged identity equals.
 //! Everything else is random, and the order of members compares the most significant half first, so
 //! elections are not biased.
 
-use crate::Rng;
-use crate::Uuid;
+use crate::{Rng, Uuid};
 
-/// The fixed tag, in bits 8 to 23 of the least significant half.
+/// The fixed tag, in bits 24 to 39 of the least significant half.
 const TAG: u64 = 0x5247;
-const TAG_SHIFT: u32 = 8;
+const TAG_SHIFT: u32 = 24;
 const TAG_MASK: u64 = 0xffff << TAG_SHIFT;
-const CAPABILITIES_MASK: u64 = 0xff;
+const CAPABILITIES_MASK: u64 = 0xff_ffff;
 const VERSION_MASK: u64 = 0xf000;
 const VERSION: u64 = 0x8000;
 const VARIANT_MASK: u64 = 0b11 << 62;
@@ -19,16 +18,19 @@ const VARIANT: u64 = 0b10 << 62;
 
 /// A fresh identity with these capability bits.
 #[must_use]
-pub fn make(rng: &mut Rng, capabilities: u8) -> Uuid {
+pub fn make(rng: &mut Rng, capabilities: u32) -> Uuid {
     tagged(rng.next_u64(), rng.next_u64(), capabilities)
 }
 
 /// An identity from 128 random bits, some of which give way to the mark.
 #[must_use]
-pub fn tagged(msb: u64, lsb: u64, capabilities: u8) -> Uuid {
+pub fn tagged(msb: u64, lsb: u64, capabilities: u32) -> Uuid {
     let msb = (msb & !VERSION_MASK) | VERSION;
     let free = !(VARIANT_MASK | TAG_MASK | CAPABILITIES_MASK);
-    Uuid::new(msb, (lsb & free) | VARIANT | TAG << TAG_SHIFT | u64::from(capabilities))
+    Uuid::new(
+        msb,
+        (lsb & free) | VARIANT | TAG << TAG_SHIFT | u64::from(capabilities) & CAPABILITIES_MASK,
+    )
 }
 
 /// Whether `m` is a member of this toolkit.
@@ -41,7 +43,7 @@ pub fn is_rgroups(m: Uuid) -> bool {
 
 /// Takes part in tail repair: keeps what it delivered until it is stable, and agrees with others of
 /// this capability on the last messages of members that are gone.
-pub const TAIL_REPAIR: u8 = 1;
+pub const TAIL_REPAIR: u32 = 1;
 
 /// Whether `m` takes part in tail repair.
 #[must_use]
@@ -57,7 +59,7 @@ pub fn share_tails(a: Uuid, b: Uuid) -> bool {
 }
 
 /// Agrees on stable messages by numbers alone, in the order of the view.
-pub const REFERENCE_DIGESTS: u8 = 2;
+pub const REFERENCE_DIGESTS: u32 = 2;
 
 /// Whether `m` understands reports of stability that refer to the view.
 #[must_use]
@@ -66,7 +68,7 @@ pub fn refers_to_views(m: Uuid) -> bool {
 }
 
 /// Answers the steps of a flush.
-pub const FLUSH: u8 = 4;
+pub const FLUSH: u32 = 4;
 
 /// Whether `m` takes part in a flush.
 #[must_use]
@@ -75,7 +77,7 @@ pub fn flushes(m: Uuid) -> bool {
 }
 
 /// Takes part in the agreement on primary views.
-pub const PRIMARY: u8 = 8;
+pub const PRIMARY: u32 = 8;
 
 /// Whether `m` has a vote in the agreement on primary views.
 #[must_use]
@@ -84,7 +86,7 @@ pub fn votes(m: Uuid) -> bool {
 }
 
 /// Asks suspects on behalf of others.
-pub const VERIFIES: u8 = 16;
+pub const VERIFIES: u32 = 16;
 
 /// Whether `m` asks suspects on behalf of others.
 #[must_use]
@@ -93,7 +95,7 @@ pub fn verifies(m: Uuid) -> bool {
 }
 
 /// Installs no view before all who come with it have delivered the same.
-pub const VIEW_SYNCHRONY: u8 = 32;
+pub const VIEW_SYNCHRONY: u32 = 32;
 
 /// Whether `m` takes part in synchronous changes of the view.
 #[must_use]
@@ -102,7 +104,7 @@ pub fn synchronizes(m: Uuid) -> bool {
 }
 
 /// Has COUNTER: acknowledges what it is told as a backup, and remembers requests.
-pub const COUNTS: u8 = 64;
+pub const COUNTS: u32 = 64;
 
 /// Whether `m` acknowledges changes of counters, and remembers requests.
 #[must_use]
@@ -111,7 +113,7 @@ pub fn counts(m: Uuid) -> bool {
 }
 
 /// Has LOCK.
-pub const LOCKS: u8 = 128;
+pub const LOCKS: u32 = 128;
 
 /// Whether `m` has LOCK.
 #[must_use]
@@ -121,8 +123,8 @@ pub fn locks(m: Uuid) -> bool {
 
 /// The capability bits of `m`; none for a member of another implementation.
 #[must_use]
-pub fn capabilities(m: Uuid) -> u8 {
-    if is_rgroups(m) { (m.lsb & CAPABILITIES_MASK) as u8 } else { 0 }
+pub fn capabilities(m: Uuid) -> u32 {
+    if is_rgroups(m) { (m.lsb & CAPABILITIES_MASK) as u32 } else { 0 }
 }
 
 #[cfg(test)]
@@ -132,7 +134,7 @@ mod tests {
     #[test]
     fn a_made_identity_is_recognised_with_its_capabilities() {
         let mut rng = Rng::new(1);
-        for caps in [0, 1, 0x80, 0xff] {
+        for caps in [0, 1, 0x80, 0x80_0000, 0xff_ffff] {
             let m = make(&mut rng, caps);
             assert!(is_rgroups(m));
             assert_eq!(capabilities(m), caps);

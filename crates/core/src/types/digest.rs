@@ -3,11 +3,8 @@
 //! [`ReferenceDigest`] has only the numbers, in the order of one view, and nothing can be done with
 //! it but with that view.
 
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
 use crate::wire::SeqnoPair;
-use crate::wire::{self};
+use crate::{Uuid, View, ViewId, wire};
 use alloc::vec::Vec;
 
 /// A full digest: it names its members, once each.
@@ -162,8 +159,7 @@ impl FromIterator<(Uuid, SeqnoPair)> for Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
 
     fn pair(delivered: i64, received: i64) -> SeqnoPair {
         SeqnoPair { delivered, received }

@@ -2,10 +2,8 @@
 //! that are in no view, bytes that are no packets. Nothing is done about them; an operator may want
 //! to know. Bounded, whatever is sent to us.
 
-use crate::Time;
-use crate::Uuid;
-use crate::wire::DecodeError;
-use crate::wire::Version;
+use crate::wire::{DecodeError, Version};
+use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::net::SocketAddr;

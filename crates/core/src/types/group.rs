@@ -1,12 +1,11 @@
 //! Facts that every layer may read. Each has exactly one writer; a write is staged while a layer
 //! runs and applied before the next one does, so nobody sees the group change in mid-call.
 
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::primary::Minority;
+use crate::types::attributes::AttrValue;
 use crate::wire::IpAddress;
+use crate::{Time, Uuid, View};
 use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -33,6 +32,8 @@ pub struct Group {
     /// Until when this member may trust the last primary view that it knows of: nobody else goes on
     /// without it before. It outlasts the view. Written by PRIMARY.
     pub trusted_until: Time,
+    /// The wire format that this member uses.
+    pub wire: crate::wire::Context,
     ranks: BTreeMap<Uuid, usize>,
 }
 
@@ -45,6 +46,38 @@ pub enum PrimaryStatus {
     Yes,
     /// It is not.
     No,
+}
+
+/// What a member does that is not in the primary part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Minority {
+    /// It says so; the application decides.
+    #[default]
+    Report,
+    /// It says so, and refuses to send. While it does not know, sends wait.
+    Refuse,
+    /// It leaves the group. Until it knows of a primary view, it stays and refuses to send.
+    Leave,
+}
+
+impl AttrValue for Minority {
+    const KIND: &'static str = "report, refuse or leave";
+    fn parse(text: &str) -> Option<Self> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "report" => Some(Minority::Report),
+            "refuse" => Some(Minority::Refuse),
+            "leave" => Some(Minority::Leave),
+            _ => None,
+        }
+    }
+    fn show(&self) -> String {
+        match self {
+            Minority::Report => "report",
+            Minority::Refuse => "refuse",
+            Minority::Leave => "leave",
+        }
+        .to_string()
+    }
 }
 
 /// What a member says of its view, and how long that holds.
@@ -86,6 +119,12 @@ impl Group {
         self.primary.is_none_or(|claim| is_current && claim.at(now) == PrimaryStatus::Yes)
     }
 
+    /// Returns the status of the view if sends are suspended because it is not known to be primary.
+    pub(crate) fn sends_suspended(&self, now: Time) -> Option<PrimaryStatus> {
+        let claim = self.primary.filter(|c| c.minority == Minority::Refuse)?;
+        Some(claim.at(now)).filter(|s| *s != PrimaryStatus::Yes)
+    }
+
     /// Whether PRIMARY has confirmed the installed view.
     pub(crate) fn is_primary(&self, now: Time) -> bool {
         self.primary.is_some_and(|claim| claim.at(now) == PrimaryStatus::Yes)
@@ -106,6 +145,7 @@ impl Group {
             calls_pending: false,
             primary: None,
             trusted_until: Time::ZERO,
+            wire: crate::wire::Context::default(),
             ranks: BTreeMap::new(),
         }
     }

@@ -1,14 +1,12 @@
 //! A message inside a stack: what travels, plus who waits for it.
 
-use crate::Uuid;
-use crate::protocols::reliable::multicast_number;
-use crate::stack::app::SyncRequest;
-use crate::types::token::Receipt;
-use crate::types::token::SendToken;
-use crate::wire;
+use crate::types::send::SyncRequest;
+use crate::types::token::{Receipt, SendToken};
+use crate::wire::header::{CorrelatorKind, NakAckHeader};
+use crate::wire::{Header, ProtId};
+use crate::{Uuid, wire};
 use alloc::boxed::Box;
-use core::ops::Deref;
-use core::ops::DerefMut;
+use core::ops::{Deref, DerefMut};
 
 /// A [`wire::Message`] with its token and synchronous request (down) and receipt (up). A clone owes
 /// nobody: it carries none of them.
@@ -74,4 +72,26 @@ impl DerefMut for Message {
     fn deref_mut(&mut self) -> &mut wire::Message {
         &mut self.wire
     }
+}
+
+/// The protocols that number multicasts.
+pub(crate) const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
+
+/// The number that its sender gave a multicast; of one that was put together from fragments, that of
+/// the fragment which completed it. None if it was sent without.
+#[must_use]
+pub fn multicast_number(m: &wire::Message) -> Option<i64> {
+    NUMBERING.iter().find_map(|id| match m.headers.get(*id)? {
+        Header::NakAck(NakAckHeader::Msg(n)) => Some(*n),
+        _ => None,
+    })
+}
+
+/// Whether it is the request of a call.
+pub(crate) fn is_rpc_request(m: &Message) -> bool {
+    matches!(
+        m.headers.get(ProtId::REQUEST_CORRELATOR),
+        Some(Header::Correlator(h))
+            if h.kind == CorrelatorKind::Request && h.correlator == ProtId::REQUEST_CORRELATOR.0
+    )
 }

@@ -3,23 +3,12 @@
 //! without a [`Message`] for each. A layer that cannot do that says so ([`RunFlow::Split`]), and gets the
 //! same messages one by one: rows are a shorter way to say it, never something else.
 
-use crate::Batch;
-use crate::Consumed;
-use crate::Delivery;
-use crate::Message;
-use crate::Ordered;
-use crate::Pool;
-use crate::Receipt;
-use crate::Uuid;
-use crate::stack::app;
+use super::message_batch::plain_payload;
 use crate::types::batch::Marks;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::types::send;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Header, ProtId};
+use crate::{Batch, Consumed, Message, Ordered, Pool, Receipt, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -88,11 +77,15 @@ impl Account {
     #[must_use]
     #[inline]
     pub fn receipt(&self, payload: &Bytes) -> Receipt {
+        self.receipt_for(payload.len())
+    }
+
+    #[inline]
+    pub(crate) fn receipt_for(&self, len: usize) -> Receipt {
         let Account { pool, epoch, floor, wrapping, place } = *self;
         let bytes = match pool {
             Pool::Exempt => 0,
-            _ => u32::try_from((payload.len() as u64 + u64::from(wrapping)).max(floor))
-                .unwrap_or(u32::MAX),
+            _ => u32::try_from((len as u64 + u64::from(wrapping)).max(floor)).unwrap_or(u32::MAX),
         };
         Receipt { pool, epoch, bytes, place, ..Receipt::default() }
     }
@@ -222,29 +215,12 @@ impl MessageRun {
     }
 }
 
-impl From<MessageRun> for Delivery {
-    fn from(row: MessageRun) -> Self {
-        let from = row.src;
-        Delivery { from, multicast: true, messages: row.into_batch().take_all() }
-    }
-}
-
 /// Takes what a message carries, if a row can hold it: nobody waits for it, and there is nothing about it
 /// but a payload to everybody.
-pub(crate) fn take_plain(send: &mut app::SendRequest) -> Option<Bytes> {
-    let m = &mut send.message;
-    let bare = m.dest.is_none()
-        && m.src.is_none()
-        && m.flags == Flags::empty()
-        && m.hints == Hints::empty()
-        && m.headers.is_empty();
+pub(crate) fn take_plain(send: &mut send::SendRequest) -> Option<Bytes> {
     let awaited = send.op.is_some() || send.sync.is_some() || send.deadline.is_some();
-    match &mut m.body {
-        Body::Bytes(Some(payload)) if bare && !awaited && !send.try_only && !payload.is_empty() => {
-            Some(core::mem::take(payload))
-        }
-        _ => None,
-    }
+    let payload = plain_payload(&mut send.message).filter(|_| !awaited && !send.try_only)?;
+    Some(core::mem::take(payload))
 }
 
 /// The message that a payload in a row stands for, without source and number.
@@ -257,7 +233,7 @@ pub(crate) fn message_of(payload: Bytes, wrapped: bool) -> wire::Message {
 }
 
 /// The send that a payload in a row stands for.
-pub(crate) fn send_of(payload: Bytes) -> app::SendRequest {
+pub(crate) fn send_of(payload: Bytes) -> send::SendRequest {
     let message = wire::Message::multicast(Body::bytes(payload));
-    app::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
+    send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
 }

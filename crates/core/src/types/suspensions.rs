@@ -1,7 +1,6 @@
 //! Why nothing may become stable just now, and until when.
 
-use crate::Time;
-use crate::Uuid;
+use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 
 /// What a member must still be able to ask for before its sender may drop it.

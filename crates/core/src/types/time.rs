@@ -2,9 +2,7 @@
 //! at zero. Wall-clock time does not exist in this crate.
 
 use core::fmt;
-use core::ops::Add;
-use core::ops::AddAssign;
-use core::ops::Sub;
+use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
 /// Nanoseconds since an origin that the driver chose.

@@ -1,8 +1,7 @@
 //! Who waits for a message to leave (tokens, on the way down) and who counts that it was taken
 //! (receipts, on the way up).
 
-use crate::SendRefusal;
-use crate::Uuid;
+use crate::{SendRefusal, Uuid};
 use alloc::vec::Vec;
 
 /// Why the message of a call is taken back.
@@ -30,6 +29,10 @@ impl Withdrawal {
 /// A call of the application, numbered by the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
+
+/// Identifies a service, such as RPC or locks. By convention, the name of the layer that provides it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ServiceId(pub &'static str);
 
 /// The promise that somebody will be told when a message was admitted or refused. It rides in the
 /// message; whoever keeps the message keeps it, whoever lets go of the message resolves it through

@@ -1,7 +1,6 @@
 //! Views as protocols use them: members by identity, cheap to clone.
 
-use crate::Uuid;
-use crate::wire;
+use crate::{Uuid, wire};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -163,8 +162,7 @@ impl fmt::Display for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
 
     #[test]
     fn parts_of_one_view_were_together_and_parts_of_two_were_not() {

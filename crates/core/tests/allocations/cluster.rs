@@ -1,24 +1,14 @@
 //! A few members on a network without loss, in one thread, under a steady load.
 
 use bytes::Bytes;
-use rgroups_core::AppEvent;
-use rgroups_core::Command;
-use rgroups_core::Time;
-use rgroups_core::node::Bound;
-use rgroups_core::node::Cast;
-use rgroups_core::node::Node;
-use rgroups_core::node::NodeEnv;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use rgroups_core::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app;
-use rgroups_core::types::capabilities;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Message;
+use rgroups_core::types::{capabilities, send};
+use rgroups_core::wire::{Body, Message};
+use rgroups_core::{AppEvent, Command, MessageBatch, Time};
 use std::collections::VecDeque;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// The members, and what is on its way between them.
@@ -44,16 +34,21 @@ impl Cluster {
         if total_order {
             plan = plan.insert_below("FRAG2", SequencerConfig::default());
         }
+        Self::with_plan(n, &plan)
+    }
+
+    /// Forms a group of `n` members that run `plan`.
+    pub(crate) fn with_plan(n: usize, plan: &StackPlan) -> Self {
         let members = (1..=n as u64).map(|i| {
             let at = SocketAddr::from((Ipv4Addr::LOCALHOST, i as u16));
             let env = NodeEnv {
                 local: capabilities::tagged(i << 32, i, plan.capabilities()),
                 name: format!("m{i}").into(),
-                bound: Bound { transport: at, monitor: None },
+                bound: Bound { transport: at, listeners: Vec::new() },
                 seed: i,
                 tracing: false,
             };
-            let node = Node::new(&plan, env).expect("a valid plan");
+            let node = Node::new(plan, env).expect("a valid plan");
             Member { node, at, mailbox: VecDeque::new(), delivered: 0, view: 0 }
         });
         let mut c = Cluster { members: members.collect(), now: Time(0), apart: false };
@@ -78,7 +73,7 @@ impl Cluster {
         for m in &mut self.members {
             let send = |_| {
                 let message = Message::multicast(Body::bytes(payload.clone()));
-                app::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
+                send::SendRequest { op: None, message, try_only: false, deadline: None, sync: None }
             };
             match self.apart {
                 false => m.node.submit_sends(self.now, (0..messages).map(send)),
@@ -106,7 +101,7 @@ impl Cluster {
             m.node.end_turn(now);
             let from = m.at;
             while let Some(op) = self.members[i].node.poll_raw() {
-                let RawOp::Datagram { to, bytes } = op else { continue };
+                let RawOp::Datagram { to, bytes, .. } = op else { continue };
                 for (j, other) in self.members.iter_mut().enumerate() {
                     if j != i && (to == Cast::Group || to == Cast::To(other.at)) {
                         busy = true;
@@ -117,12 +112,12 @@ impl Cluster {
             let m = &mut self.members[i];
             while let Some(ev) = m.node.poll_app() {
                 match ev {
-                    AppEvent::Deliver(d) => {
+                    AppEvent::Deliver(MessageBatch::List(d)) => {
                         m.delivered += d.messages.len() as u64;
                         m.node.submit(now, Command::Consumed(d.consumed()));
                         busy = true;
                     }
-                    AppEvent::Run(row) => {
+                    AppEvent::Deliver(MessageBatch::Run(row)) => {
                         m.delivered += row.len() as u64;
                         let consumed = row.consumed().into_iter().collect();
                         m.node.submit(now, Command::Consumed(consumed));

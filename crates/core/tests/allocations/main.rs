@@ -6,9 +6,7 @@ mod cluster;
 
 use bytes::Bytes;
 use cluster::Cluster;
-use std::alloc::GlobalAlloc;
-use std::alloc::Layout;
-use std::alloc::System;
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 thread_local! {

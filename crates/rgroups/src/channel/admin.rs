@@ -1,7 +1,7 @@
 //! Faults on request, for demonstrations and tests.
 
 use super::Channel;
-use crate::command_queue::Request;
+use crate::driver::command_queue::Request;
 use std::net::SocketAddr;
 
 /// Cuts this member off from others, below all protocols.

@@ -1,44 +1,30 @@
 //! Joining.
 
-use super::Channel;
-use super::Owner;
+use super::{Channel, Owner, Pump};
 use crate::Address;
-use crate::command_queue::CommandQueue;
-use crate::command_queue::Request;
+use crate::channel::events::Events;
+use crate::channel::receiver;
+use crate::channel::receiver::Receiver;
 use crate::config::Config;
 use crate::diag::Diagnostics;
-use crate::driver::Budget;
-use crate::driver::Member;
-use crate::driver::Pump;
-use crate::driver::thread;
-use crate::error::ConnectError;
-use crate::event_queue::EventQueue;
-use crate::event_queue::reserved_per_sender;
-use crate::events::Events;
+use crate::driver::command_queue::{CommandQueue, Request};
+use crate::driver::event_queue::{EventQueue, reserved_per_sender};
+use crate::driver::shared::{Clock, Cuts, Ended, Shared};
+use crate::driver::size_limits::SizeLimits;
+use crate::driver::state::{Form, State, StateReader};
+use crate::driver::{Budget, Member, Providers, thread};
+use crate::log::log;
 use crate::net::Net;
-use crate::receiver::Receiver;
-use crate::receiver::{self};
-use crate::shared::Clock;
-use crate::shared::Cuts;
-use crate::shared::Ended;
-use crate::shared::Shared;
-use crate::size_limits::SizeLimits;
-use crate::state::Form;
-use crate::state::State;
-use crate::state::StateReader;
-use rgroups_core::Command;
-use rgroups_core::Uuid;
-use rgroups_core::node::Node;
-use rgroups_core::node::NodeEnv;
-use rgroups_core::plan::ProtocolConfig;
+use crate::types::error::ConnectError;
+use rgroups_core::node::{Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::flow::{MfcConfig, UfcConfig};
 use rgroups_core::types::capabilities;
-use std::sync::Arc;
-use std::sync::Mutex;
+use rgroups_core::{Command, Uuid};
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// A cluster name travels with a 16-bit length.
 const CLUSTER_NAME_LIMIT: usize = 32_767;
@@ -49,12 +35,39 @@ const INBOUND_LIMIT: u64 = 64_000_000;
 /// Default of [`ChannelBuilder::memory_budget`].
 const MEMORY_BUDGET: u64 = 1_000_000_000;
 
+/// Selects where a member's protocols run. See also [`ChannelBuilder::connect_pumped`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Driver {
+    /// On a dedicated thread. A stalled application never delays heartbeats.
+    #[default]
+    Thread,
+    /// As a task on the tokio runtime that connects, which must have I/O and time enabled (tokio
+    /// panics otherwise). Outside a runtime, connecting fails with [`ConnectError::System`].
+    ///
+    /// If the application blocks the runtime, the member sends no heartbeats and may be excluded.
+    /// Shutting the runtime down ends the member like a crash.
+    #[cfg(unix)]
+    Tokio,
+}
+
+impl Driver {
+    fn spawn(self, member: Member) -> std::io::Result<()> {
+        match self {
+            Driver::Thread => thread::spawn(member),
+            #[cfg(unix)]
+            Driver::Tokio => crate::driver::task::spawn(member),
+        }
+    }
+}
+
 /// Configures a channel and joins.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChannelBuilder {
     config: Config,
     name: Option<String>,
+    driver: Driver,
     discard_own: bool,
     inbound_limit: u64,
     memory_budget: u64,
@@ -65,6 +78,7 @@ impl ChannelBuilder {
         Self {
             config,
             name: None,
+            driver: Driver::default(),
             discard_own: false,
             inbound_limit: INBOUND_LIMIT,
             memory_budget: MEMORY_BUDGET,
@@ -75,6 +89,12 @@ impl ChannelBuilder {
     /// be unique.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Selects where the member's protocols run. Default: [`Driver::Thread`].
+    pub fn driver(mut self, driver: Driver) -> Self {
+        self.driver = driver;
         self
     }
 
@@ -117,8 +137,9 @@ impl ChannelBuilder {
     /// # Cancel safety
     /// Dropping the future gives the join up.
     pub async fn connect(self, cluster: &str) -> Result<(Channel, Events), ConnectError> {
+        let driver = self.driver;
         let (member, owner, joined) = self.prepare(cluster)?;
-        thread::spawn(member).map_err(ConnectError::System)?;
+        driver.spawn(member).map_err(ConnectError::System)?;
         // If this future is dropped, so are the last handles, and the member leaves.
         let events = Events::new(Arc::clone(&owner));
         match joined.await {
@@ -167,12 +188,13 @@ impl ChannelBuilder {
         timeout: Duration,
         prepare: impl FnOnce(&Channel) -> std::io::Result<()>,
     ) -> Result<(Channel, Events, StateReader), ConnectError> {
+        let driver = self.driver;
         let (member, owner, joined) = self.prepare(cluster)?;
         let channel = Channel::new(Arc::clone(&owner));
         prepare(&channel).map_err(ConnectError::System)?;
         // Asked before there is a view, so that nothing is delivered before the state.
         let reader = StateReader::ask(&owner.shared, None, timeout)?;
-        thread::spawn(member).map_err(ConnectError::System)?;
+        driver.spawn(member).map_err(ConnectError::System)?;
         let events = Events::new(owner);
         match joined.await {
             Ok(Ok(())) => Ok((channel, events, reader)),
@@ -222,7 +244,8 @@ impl ChannelBuilder {
             .map_err(|f| ConnectError::Bind { what: f.what, source: f.source })?;
         let physical = net.bound().transport;
         let form = Form::of(&self.config, physical.ip())?;
-        let env = NodeEnv { local, name: name.clone(), bound: net.bound(), seed, tracing: false };
+        let env =
+            NodeEnv { local, name: name.clone(), bound: net.bound().clone(), seed, tracing: false };
         let node = Node::new(self.config.plan(), env)
             .map_err(|problems| crate::config::problems(&problems))?;
         let waker = net.waker().map_err(ConnectError::System)?;
@@ -232,7 +255,7 @@ impl ChannelBuilder {
             name,
             cluster: cluster.to_owned(),
             clock: Clock::start(),
-            commands: CommandQueue::new(waker),
+            commands: CommandQueue::new(local, waker.clone()),
             events: EventQueue::new(self.inbound_limit, reserved_per_sender(self.config.plan())),
             largest: SizeLimits::new(node.stack(), self.config.plan(), cluster),
             report_consumed: report_consumed(self.config.plan()),
@@ -248,21 +271,20 @@ impl ChannelBuilder {
             sends_until: AtomicU64::new(u64::MAX),
             form,
             acceptor: Mutex::default(),
-            service: Mutex::default(),
-            map: Mutex::default(),
+            services: crate::driver::Services::default(),
         });
         let (join, joined) = oneshot::channel();
-        let diagnostics = Diagnostics::start(&self.config, physical, &shared);
-        let diagnostics = diagnostics.unwrap_or_else(|e| {
-            // A member that cannot be asked is better than none.
-            let (code, member) = ("RG0203", &*shared.name);
-            tracing::warn!(cluster, member, code, "no answers to diagnostics: {e}");
-            None
-        });
+        match Diagnostics::start(&self.config, physical, &shared) {
+            Ok(Some(diagnostics)) => shared.services.insert(Arc::new(diagnostics)),
+            Ok(None) => {}
+            // The member is more useful without diagnostics than not at all.
+            Err(e) => log!(warn, shared, code = "RG0203"; "failed to start diagnostics: {e}"),
+        }
+        let providers =
+            Providers::start(self.config.plan(), &waker).map_err(ConnectError::System)?;
         let budget = Budget::new(self.memory_budget);
         let shared_with = Arc::clone(&shared);
-        let member =
-            Member::new(node, net, shared_with, self.discard_own, diagnostics, budget, join);
+        let member = Member::new(node, net, shared_with, self.discard_own, providers, budget, join);
         let cluster = bytes::Bytes::copy_from_slice(cluster.as_bytes());
         shared.commands.push(Request::Command(Command::Connect { cluster }));
         Ok((member, Arc::new(Owner { shared }), joined))
@@ -273,17 +295,14 @@ impl ChannelBuilder {
 fn report_consumed(plan: &StackPlan) -> u64 {
     const MOST: u64 = 64_000;
     const PART: u64 = 16;
-    let credit = |p: &ProtocolConfig| match p {
-        ProtocolConfig::Mfc(c) => Some(c.max_credits.0),
-        ProtocolConfig::Ufc(c) => Some(c.max_credits.0),
-        _ => None,
-    };
-    let least = plan.protocols.iter().filter_map(credit).min();
+    let multicast = plan.config::<MfcConfig>().map(|c| c.max_credits.0);
+    let least =
+        multicast.into_iter().chain(plan.config::<UfcConfig>().map(|c| c.max_credits.0)).min();
     least.map_or(MOST, |credit| MOST.min(credit / PART))
 }
 
 /// A tagged identity that nobody had before, and a seed.
-fn fresh_identity(capabilities: u8) -> Result<(Uuid, u64), ConnectError> {
+fn fresh_identity(capabilities: u32) -> Result<(Uuid, u64), ConnectError> {
     let mut words = [[0u8; 8]; 3];
     for w in &mut words {
         getrandom::fill(w).map_err(|e| ConnectError::System(std::io::Error::other(e)))?;

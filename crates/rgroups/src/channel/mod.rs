@@ -2,48 +2,32 @@
 
 mod admin;
 mod builder;
+pub(crate) mod events;
+mod pump;
+pub(crate) mod receiver;
 mod send;
+mod state;
 mod sync;
 
 pub use admin::Admin;
-pub use builder::ChannelBuilder;
+pub use builder::{ChannelBuilder, Driver};
+pub use pump::Pump;
 pub use send::TrySend;
-pub(crate) use send::refusal;
-pub use sync::AckOptions;
-pub use sync::SyncEnd;
-pub use sync::SyncLevel;
-pub use sync::SyncOutcome;
+pub use sync::{AckOptions, SyncEnd, SyncLevel, SyncOutcome};
 
-use crate::Address;
-use crate::Config;
-use crate::Counter;
-use crate::Leaders;
-use crate::Lock;
-use crate::PrimaryStatus;
-use crate::Semaphore;
-use crate::View;
-use crate::command_queue::QueueId;
-use crate::command_queue::Request;
-use crate::error::CloseError;
-use crate::shared::Ended;
-use crate::shared::Shared;
-use crate::shared::Watched;
-use crate::stats::Gauges;
-use crate::stats::Inspection;
-use crate::stats::SendWindow;
-use crate::stats::Stats;
+use crate::driver::command_queue::Request;
+use crate::driver::shared::{Ended, Shared, Watched};
+use crate::types::error::CloseError;
+use crate::types::stats::{Gauges, Inspection, SendWindow, Stats};
+use crate::{Address, Config, PrimaryStatus, SendError, View};
+use rgroups_core::node::QueueId;
+use rgroups_core::{OpId, SendRefusal, ServiceRequest};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::task::Poll;
-use std::time::Duration;
-use std::time::Instant;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
-
-/// How long leaving may take before we go without an answer.
-pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+use std::time::{Duration, Instant};
+use tokio::sync::{oneshot, watch};
 
 /// A handle to one member of one cluster. Cloning gives another handle to the same member; the
 /// methods may be called from anywhere, on any executor.
@@ -190,12 +174,6 @@ impl Channel {
         claim.map(|c| c.at(self.shared().clock.now()).into())
     }
 
-    /// Who leads the group, and every change of that.
-    #[must_use]
-    pub fn leader(&self) -> Leaders {
-        Leaders::new(self.shared())
-    }
-
     /// Bytes that may be sent to a member (to everybody for `None`) without waiting, and whom a
     /// larger message would wait for: lets a producer look before it makes work. For a member that
     /// nothing was sent to yet it is 0.
@@ -206,24 +184,34 @@ impl Channel {
         SendWindow { bytes, blocked_on }
     }
 
-    /// A counter that all members share, which needs COUNTER in the stack. Nothing is sent before it
-    /// is used.
-    #[must_use]
-    pub fn counter(&self, name: &str) -> Counter {
-        Counter::new(self.clone(), name)
+    /// Sends a request to a service of the stack, and returns its result. This is how an application
+    /// talks to a [custom protocol](crate::protocol). The service enforces `timeout`; `None` selects
+    /// its default.
+    ///
+    /// # Errors
+    /// [`SendError::NoService`] if no layer provides the service, and [`SendError::Closed`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future asks the service to withdraw the request, which may have taken effect.
+    pub async fn request<R: ServiceRequest>(
+        &self,
+        request: R,
+        timeout: Option<Duration>,
+    ) -> Result<R::Output, SendError> {
+        let op = self.shared().commands.next_op();
+        self.perform(op, request, timeout).await.map_err(crate::types::error::refusal)
     }
 
-    /// A lock that all members share, which needs LOCK in the stack. Nothing is sent before it is used.
-    #[must_use]
-    pub fn lock(&self, name: &str) -> Lock {
-        Lock::new(self.clone(), name)
-    }
-
-    /// So many permits (at least 1) that all members share; otherwise as [`Channel::lock`]. All members
-    /// say the same number.
-    #[must_use]
-    pub fn semaphore(&self, name: &str, permits: u32) -> Semaphore {
-        Semaphore::new(self.clone(), name, permits)
+    /// Like [`Channel::request`], with a given operation id.
+    pub(crate) async fn perform<R: ServiceRequest>(
+        &self,
+        op: OpId,
+        request: R,
+        timeout: Option<Duration>,
+    ) -> Result<R::Output, SendRefusal> {
+        let shared = self.shared();
+        let deadline = timeout.map(|t| shared.clock.now() + t);
+        shared.commands.call(op, request.command(op, timeout), deadline, None).await.output::<R>()
     }
 
     /// Counters.

@@ -1,56 +1,17 @@
 //! Sending, as far as flow control lets it.
 
 use super::Channel;
-use crate::Address;
-use crate::Message;
-use crate::PrimaryStatus;
-use crate::command_queue::Attempt;
-use crate::command_queue::CommandQueue;
-use crate::command_queue::QueueId;
-use crate::command_queue::Request;
-use crate::command_queue::cost_of;
-use crate::error::SendError;
-use crate::error::TrySendError;
-use rgroups_core::Command;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::SendRefusal;
-use rgroups_core::stack::app;
+use crate::driver::command_queue::Attempt;
+use crate::types::error::{SendError, TrySendError, refusal};
+use crate::{Address, Message, PrimaryStatus};
+use rgroups_core::node::{QueueId, send_cost};
 use rgroups_core::stack::size::bulk;
+use rgroups_core::types::send;
 use rgroups_core::wire::Flags;
-use rgroups_core::wire::{self};
-use tokio::sync::oneshot;
+use rgroups_core::{Command, OpResult};
 
 /// What [`Channel::try_send`] returns.
 pub type TrySend = Result<(), TrySendError>;
-
-/// Withdraws a call when its future is dropped before the answer came.
-pub(crate) struct Waiting<'a> {
-    commands: &'a CommandQueue,
-    op: OpId,
-    answered: bool,
-}
-
-impl Waiting<'_> {
-    pub(crate) async fn answer(
-        mut self,
-        answer: oneshot::Receiver<OpResult>,
-    ) -> Result<OpResult, SendError> {
-        let result = answer.await;
-        self.answered = true;
-        self.commands.replies.help();
-        // The driver ended without an answer: it was stopped.
-        result.map_err(|_| SendError::Closed)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        if !self.answered {
-            self.commands.push(Request::Command(Command::Cancel(self.op)));
-        }
-    }
-}
 
 /// Which line a message stands in, and what it costs there.
 pub(super) fn line_of(message: &Message) -> (QueueId, u64) {
@@ -59,22 +20,7 @@ pub(super) fn line_of(message: &Message) -> (QueueId, u64) {
         None => QueueId::Multicast,
         Some(to) => QueueId::Unicast(to.0),
     };
-    (line, cost_of(message.len()))
-}
-
-pub(crate) fn refusal(r: SendRefusal) -> SendError {
-    match r {
-        SendRefusal::NotMember(m) => SendError::NotMember(Address(m)),
-        SendRefusal::TooLarge { size, limit } => SendError::TooLarge { size, limit },
-        SendRefusal::NoRsvp => SendError::NoRsvp,
-        SendRefusal::NotPrimary => SendError::NotPrimary,
-        SendRefusal::NotSent { by } => {
-            SendError::SlowMember { by: by.into_iter().map(Address).collect() }
-        }
-        // The other refusals answer what this crate does not ask for: attempts, and withdrawals of
-        // calls that somebody still waits for. They happen when a channel closes.
-        _ => SendError::Closed,
-    }
+    (line, send_cost(message.len()))
 }
 
 impl Channel {
@@ -114,14 +60,16 @@ impl Channel {
             && bulk(&message) <= self.shared().largest.of(line)
             && !self.shared().is_outside()
         {
-            match commands.attempt(line, message, cost, false) {
+            match commands.attempt((line, cost), message, false) {
                 Attempt::Admitted => return Ok(()),
                 Attempt::Closed => return Err(SendError::Closed),
                 // It waits in the queue, so that nobody who comes later overtakes it.
                 Attempt::Crowded(m) | Attempt::NoCredit(m, _) => message = m,
             }
         }
-        match self.submit(line, cost, message).await? {
+        let op = commands.next_op();
+        let send = send::SendRequest { op: Some(op), ..message.into() };
+        match commands.call(op, Command::Send(send), None, Some((line, cost))).await {
             OpResult::Refused(r) => Err(refusal(r)),
             OpResult::Synced(o) => {
                 let by: Vec<Address> =
@@ -132,33 +80,11 @@ impl Channel {
         }
     }
 
-    async fn submit(
-        &self,
-        line: QueueId,
-        cost: u64,
-        message: wire::Message,
-    ) -> Result<OpResult, SendError> {
-        let commands = &self.shared().commands;
-        let make = |op| app::SendRequest {
-            op: Some(op),
-            message,
-            try_only: false,
-            deadline: None,
-            sync: None,
-        };
-        let (op, answer) = commands.call(line, cost, make).ok_or(SendError::Closed)?;
-        Waiting { commands, op, answered: false }.answer(answer).await
-    }
-
     /// The destination of a message that enters without an answer, if it is no member: nobody
     /// would hear that the stack refused it.
     fn stranger(&self, line: QueueId, message: &Message) -> Option<Address> {
         let to = message.dest().filter(|_| line == QueueId::Free)?;
         (self.is_open() && !self.view().contains(to)).then_some(to)
-    }
-
-    pub(crate) fn waiting(&self, op: OpId) -> Waiting<'_> {
-        Waiting { commands: &self.shared().commands, op, answered: false }
     }
 
     /// Sends if that is possible without waiting; otherwise gives the message back and says who
@@ -184,7 +110,7 @@ impl Channel {
         if size > limit {
             return Err(SendError::TooLarge { size, limit }.into());
         }
-        match self.shared().commands.attempt(line, message, cost, true) {
+        match self.shared().commands.attempt((line, cost), message, true) {
             Attempt::Admitted => Ok(()),
             Attempt::Closed => Err(SendError::Closed.into()),
             Attempt::NoCredit(_, blocked_on) => {

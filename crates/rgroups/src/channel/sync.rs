@@ -2,17 +2,13 @@
 
 use super::Channel;
 use super::send::line_of;
-use super::send::refusal;
-use crate::Address;
-use crate::Message;
-use crate::command_queue::Request;
-use crate::error::SendError;
-use rgroups_core::OpResult;
-use rgroups_core::SendRefusal;
+use crate::types::error::{SendError, refusal};
+use crate::{Address, Message};
+use rgroups_core::stack::app;
 use rgroups_core::stack::app::SyncEnd as CoreEnd;
-use rgroups_core::stack::app::{self};
+use rgroups_core::types::send;
+use rgroups_core::{Command, OpResult, SendRefusal};
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 pub use rgroups_core::SyncLevel;
 
@@ -120,19 +116,19 @@ impl Channel {
         let (line, cost) = line_of(&message);
         let deadline = sync.timeout.map(|t| self.shared().clock.now() + t);
         let message = message.into_sent()?;
-        let make = |op| app::SendRequest {
+        let op = commands.next_op();
+        let send = send::SendRequest {
             op: Some(op),
             message,
             try_only: false,
             deadline,
-            sync: Some(app::AckOptions {
+            sync: Some(send::AckOptions {
                 level: sync.level,
                 timeout: sync.timeout,
                 to: sync.to.map(|to| to.into_iter().map(|a| a.0).collect()),
             }),
         };
-        let (op, answer) = commands.call(line, cost, make).ok_or(SendError::Closed)?;
-        match self.waiting(op).answer(answer).await? {
+        match commands.call(op, Command::Send(send), None, Some((line, cost))).await {
             OpResult::Synced(o) => Ok(o.into()),
             OpResult::Refused(SendRefusal::NotSent { by }) => Ok(SyncOutcome {
                 acknowledged: Vec::new(),
@@ -166,11 +162,9 @@ impl Channel {
     /// # Cancel safety
     /// Dropping the future gives the wait up.
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<SyncOutcome, SendError> {
-        let (reply, answer) = oneshot::channel();
-        let by = timeout.map(|t| self.shared().clock.now() + t);
-        let ask = |op| Request::Flush { op, by, reply };
-        let op = self.shared().commands.ask(ask).ok_or(SendError::Closed)?;
-        match self.waiting(op).answer(answer).await? {
+        let shared = self.shared();
+        let (op, deadline) = (shared.commands.next_op(), timeout.map(|t| shared.clock.now() + t));
+        match shared.commands.call(op, Command::Flush { op, timeout }, deadline, None).await {
             OpResult::Synced(o) => Ok(o.into()),
             OpResult::Refused(r) => Err(refusal(r)),
             _ => Err(SendError::NoRsvp),

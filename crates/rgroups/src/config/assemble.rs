@@ -1,33 +1,15 @@
 //! From elements to a stack plan: which protocols, with which values, and where each came from.
 
-use super::bind_rule;
 use super::ignored_attributes::Fate;
-use super::ignored_attributes::{self};
 use super::names::Standing;
-use super::names::{self};
-use super::nested;
-use super::property::Properties;
-use super::property::Unclosed;
-use super::property::{self};
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Form;
-use super::source::Session;
-use super::source::Span;
-use super::source::Text;
-use super::units;
-use rgroups_core::plan::DIAG_PREFIX;
-use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::plan::StackPlan;
-use rgroups_core::types::attributes::AttrInfo;
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::attributes::Attributes;
-use rgroups_core::types::attributes::nearest;
+use super::property::{Properties, Unclosed};
+use super::source::{Attribute, Element, Form, Session, Span, Text};
+use super::{bind_rule, ignored_attributes, names, nested, property, units};
+use rgroups_core::Endpoint;
+use rgroups_core::plan::{DIAG_PREFIX, ProtocolConfig, Registry, StackPlan};
+use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What files start from where JGroups' protocols have other defaults than ours, and a file that
 /// says nothing means those. Ours that are better without being visible to others stay.
@@ -77,6 +59,7 @@ pub(super) struct Assembly {
 pub(super) struct Assembler<'a> {
     pub(super) session: &'a mut Session,
     pub(super) properties: &'a Properties,
+    registry: &'a Registry,
     pub(super) out: Assembly,
     /// Properties that were asked for.
     pub(super) asked: BTreeSet<String>,
@@ -90,8 +73,12 @@ struct Value {
 }
 
 impl<'a> Assembler<'a> {
-    pub(super) fn new(session: &'a mut Session, properties: &'a Properties) -> Self {
-        Self { session, properties, out: Assembly::default(), asked: BTreeSet::new() }
+    pub(super) fn new(
+        session: &'a mut Session,
+        properties: &'a Properties,
+        registry: &'a Registry,
+    ) -> Self {
+        Self { session, properties, registry, out: Assembly::default(), asked: BTreeSet::new() }
     }
 
     /// Goes on with a stack that is there.
@@ -103,7 +90,7 @@ impl<'a> Assembler<'a> {
     /// One protocol of a file.
     pub(super) fn protocol(&mut self, e: &Element) {
         let (written, at) = (&e.name.text, e.name.at);
-        match names::standing(written) {
+        match names::standing(self.registry, written) {
             Standing::Here(config) => self.add(config, e),
             Standing::As { config, why } => {
                 let message = format!("{written} is taken as {}: {why}", config.name());
@@ -115,7 +102,7 @@ impl<'a> Assembler<'a> {
                                settings";
                 self.session.note("RG0112", at, message);
                 for name in ["MFC", "UFC"] {
-                    if let Some(config) = ProtocolConfig::named(name) {
+                    if let Some(config) = Registry::default().get(name) {
                         self.add(config, e);
                     }
                 }
@@ -198,7 +185,7 @@ impl<'a> Assembler<'a> {
     fn attribute(&mut self, config: &mut ProtocolConfig, written: &str, attribute: &Attribute) {
         let protocol = config.name();
         let is_transport = config.transport().is_some();
-        let Some(settings) = config.attributes_mut() else { return };
+        let settings = &mut **config;
         let name = ignored_attributes::renamed(&attribute.name.text);
         let Some(value) = self.value(written, attribute) else { return };
         // Diagnostics are a component of the transport, with settings of their own.
@@ -275,8 +262,8 @@ impl<'a> Assembler<'a> {
                 }
             };
         }
-        if info.kind == <Vec<SocketAddr> as AttrValue>::KIND {
-            return match units::hosts(text) {
+        if info.kind == <Vec<Endpoint> as AttrValue>::KIND {
+            return match Endpoint::parse_list(text) {
                 Ok(hosts) => Some(hosts.show()),
                 Err(why) => {
                     let expected = format!("hosts with ports, such as 10.0.0.1[7800]; {why}");
@@ -285,8 +272,8 @@ impl<'a> Assembler<'a> {
                 }
             };
         }
-        if info.kind == <IpAddr as AttrValue>::KIND && text.eq_ignore_ascii_case("localhost") {
-            return Some("127.0.0.1".to_owned());
+        if let Some(ip) = units::resolved(info.kind, text) {
+            return Some(ip);
         }
         match self.session.sources[written.at.source].form {
             Form::Toml | Form::Define => Some(text.to_owned()),
@@ -434,9 +421,9 @@ impl<'a> Assembler<'a> {
 pub(super) fn with_defaults_of_jgroups(mut config: ProtocolConfig) -> ProtocolConfig {
     let name = config.name();
     for (protocol, attribute, value) in DEFAULTS_OF_JGROUPS {
-        if let (true, Some(a)) = (protocol == name, config.attributes_mut()) {
+        if protocol == name {
             // Names and values of the table are tested against the protocols.
-            let _ = a.set(attribute, value);
+            let _ = config.set(attribute, value);
         }
     }
     config
@@ -458,8 +445,8 @@ mod tests {
     #[test]
     fn the_tables_name_attributes_that_exist() {
         for (protocol, attribute, value) in DEFAULTS_OF_JGROUPS {
-            let mut config = ProtocolConfig::named(protocol).expect("exists");
-            config.attributes_mut().expect("has some").set(attribute, value).expect(attribute);
+            let mut config = Registry::default().get(protocol).expect("exists");
+            config.set(attribute, value).expect(attribute);
         }
     }
 }

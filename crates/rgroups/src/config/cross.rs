@@ -1,13 +1,10 @@
 //! What does not fit together, with the places of what is concerned.
 
 use super::assemble::Assembly;
-use super::report::Diagnostic;
-use super::report::Severity;
-use super::source::Session;
-use super::source::Span;
+use super::source::{Session, Span};
+use crate::types::config_report::{Diagnostic, Severity};
 use rgroups_core::Facility;
-use rgroups_core::plan::PlanProblem;
-use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::{PlanProblem, ProtocolConfig, Registry};
 use std::collections::BTreeMap;
 
 /// Checks the whole stack.
@@ -186,7 +183,7 @@ fn settings(session: &mut Session, made: &Assembly, what: &str, is_error: bool) 
 
 /// Which protocols offer a service.
 fn providers(service: Facility) -> Vec<&'static str> {
-    let all = ProtocolConfig::all();
+    let all = Registry::default();
     let offers = |p: &&ProtocolConfig| p.build().spec().provides.contains(&service);
     all.iter().filter(offers).map(ProtocolConfig::name).collect()
 }

@@ -1,23 +1,12 @@
 //! Finds and reads files, and the files they include.
 
-use super::nested;
-use super::presets;
-use super::property::Properties;
-use super::property::Unclosed;
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Form;
-use super::source::Session;
-use super::source::Source;
-use super::source::Span;
-use super::source::Text;
-use super::toml;
-use super::xml;
-use rgroups_core::plan::ProtocolConfig;
+use super::property::{Properties, Unclosed};
+use super::source::{Attribute, Element, Form, Session, Source, Span, Text};
+use super::{nested, presets, toml, xml};
+use rgroups_core::plan::Registry;
 use std::collections::BTreeSet;
 use std::io::Read;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Larger files are no stacks.
 const MAX_BYTES: u64 = 1 << 20;
@@ -49,7 +38,7 @@ impl<'a> Files<'a> {
             }
             Err(why) => {
                 let finding = self.session.report(
-                    super::report::Severity::Error,
+                    crate::types::config_report::Severity::Error,
                     "RG0108",
                     None,
                     format!("cannot read {name:?}: {why}"),
@@ -164,8 +153,7 @@ fn override_in(elements: &mut [Element], attribute: &Attribute) {
         e.attribute(name).is_some() || {
             let protocol = super::names::plain(&e.name.text);
             let here = super::ignored_attributes::renamed(name);
-            let read = ProtocolConfig::named(protocol)
-                .is_some_and(|c| c.attributes().is_some_and(|a| a.show(here).is_some()));
+            let read = Registry::default().get(protocol).is_some_and(|c| c.show(here).is_some());
             read || super::ignored_attributes::find(protocol, name).is_some()
         }
     };

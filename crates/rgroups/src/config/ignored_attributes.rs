@@ -25,10 +25,7 @@ pub(super) struct Idle {
     pub(super) why: &'static str,
 }
 
-use Fate::Meaningless;
-use Fate::Obsolete;
-use Fate::Refused;
-use Fate::Wanting;
+use Fate::{Meaningless, Obsolete, Refused, Wanting};
 
 const fn idle(
     of: &'static [&'static str],

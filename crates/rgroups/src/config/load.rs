@@ -1,20 +1,13 @@
 //! Loads configurations: files, texts and presets, with properties and settings on top.
 
-use super::Config;
-use super::assemble::Assembler;
-use super::assemble::Assembly;
-use super::cross;
+use super::assemble::{Assembler, Assembly};
 use super::files::Files;
-use super::files::{self};
 use super::property::Properties;
-use super::report::ConfigReport;
-use super::report::Severity;
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Form;
-use super::source::Session;
-use crate::error::ConfigError;
-use rgroups_core::plan::ProtocolConfig;
+use super::source::{Attribute, Element, Form, Session};
+use super::{Config, cross, files};
+use crate::types::config_report::{ConfigReport, Severity};
+use crate::types::error::ConfigError;
+use rgroups_core::plan::{ProtocolConfig, Registry};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,6 +24,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct ConfigLoader {
     properties: Properties,
+    registry: Registry,
     sets: Vec<(String, String, String)>,
 }
 
@@ -44,13 +38,21 @@ impl ConfigLoader {
     /// Properties are looked for in the environment.
     #[must_use]
     pub fn new() -> Self {
-        Self { properties: Properties::new(true), sets: Vec::new() }
+        Self { properties: Properties::new(true), registry: Registry::default(), sets: Vec::new() }
     }
 
     /// Without a look at the environment: the same file gives the same configuration everywhere.
     #[must_use]
     pub fn without_environment(mut self) -> Self {
         self.properties.ignore_environment();
+        self
+    }
+
+    /// Lets stack files name a [custom protocol](crate::protocol). `defaults` supplies its name and
+    /// the values of the attributes that a file leaves out.
+    #[must_use]
+    pub fn register(mut self, defaults: impl Into<ProtocolConfig>) -> Self {
+        self.registry.register(defaults);
         self
     }
 
@@ -101,7 +103,8 @@ impl ConfigLoader {
         let mut session = Session::default();
         let Config { plan, origins, .. } = config.clone();
         let made = Assembly { plan, origins, ..Assembly::default() };
-        let mut assembler = Assembler::new(&mut session, &self.properties).onto(made);
+        let mut assembler =
+            Assembler::new(&mut session, &self.properties, &self.registry).onto(made);
         assembler.system_properties();
         self.settings(&mut assembler);
         let (made, asked) = (assembler.out, assembler.asked);
@@ -138,7 +141,7 @@ impl ConfigLoader {
         let Some(elements) = read(&mut files) else { return Err(refused(session)) };
         let mut asked = files.asked;
         let torn = session.findings().iter().any(|f| f.severity() == Severity::Error);
-        let mut assembler = Assembler::new(&mut session, &self.properties);
+        let mut assembler = Assembler::new(&mut session, &self.properties, &self.registry);
         // What could not be read is not missing.
         assembler.out.incomplete = torn;
         elements.iter().for_each(|e| assembler.protocol(e));
@@ -174,7 +177,7 @@ fn unused(session: &mut Session, name: &str) {
     let message = format!("the property {name} is used nowhere");
     let finding = session.report(Severity::Warning, "RG0107", None, message);
     let first = name.split_once('.').map_or(name, |(p, _)| p).to_uppercase();
-    if ProtocolConfig::named(&first).is_some() {
+    if Registry::default().get(&first).is_some() {
         finding
             .help
             .push(format!("attributes are set with the protocol in capitals: -D {first}.…"));

@@ -15,7 +15,6 @@ mod names;
 mod nested;
 mod presets;
 mod property;
-mod report;
 mod source;
 mod toml;
 mod units;
@@ -24,37 +23,24 @@ mod xml;
 
 pub use load::ConfigLoader;
 pub use presets::presets;
-pub use report::ConfigReport;
-pub use report::Diagnostic;
-pub use report::Location;
-pub use report::Severity;
 pub use write::StackFile;
 
-use crate::error::ConfigError;
-use crate::error::ConnectError;
-use crate::net::Endpoint;
-use crate::net::External;
-use crate::net::MonitorPlan;
-use crate::net::NetPlan;
-use crate::net::bind::BindChoice;
-use crate::net::bind::IpVersion;
-use crate::net::bind::choose_bind_addr;
-use crate::net::bind::{self};
+use crate::net::bind::{BindChoice, IpVersion, choose_bind_addr};
 use crate::net::mping::MpingPlan;
 use crate::net::tcp::ListenPlan;
 use crate::net::udp::UdpPlan;
-use rgroups_core::plan::DIAG_PREFIX;
-use rgroups_core::plan::PlanProblem;
-use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::transport::TransportConfig;
-use rgroups_core::types::attributes::AttrError;
-use rgroups_core::types::attributes::Attributes;
-use rgroups_core::types::attributes::nearest;
+use crate::net::{External, NetPlan, TransportPlan, bind};
+use crate::types::error::{ConfigError, ConnectError};
+use crate::{ConfigReport, Severity};
+use rgroups_core::Endpoint;
+use rgroups_core::plan::{DIAG_PREFIX, PlanProblem, ProtocolConfig, Registry, StackPlan};
+use rgroups_core::protocols::discovery::{LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
+use rgroups_core::protocols::reliable::Nakack2Config;
+use rgroups_core::protocols::transport::{TransportConfig, UdpConfig};
+use rgroups_core::types::attributes::{AttrError, Attributes, nearest};
 use rgroups_core::types::bind_addr::BindAddr;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +85,7 @@ impl Config {
     /// Streams, for networks without multicast: members find each other by these addresses, of
     /// which one that answers is enough. The stack of JGroups' `tcp.xml`, and compatible with it.
     #[must_use]
-    pub fn tcp(initial_hosts: impl IntoIterator<Item = SocketAddr>) -> Self {
+    pub fn tcp(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
         Self::from_plan(StackPlan::tcp(initial_hosts))
     }
 
@@ -115,7 +101,7 @@ impl Config {
     /// JGroups' `tcp-new.xml`, and compatible with it. Receivers keep nothing for others, as with
     /// [`Config::udp_new`].
     #[must_use]
-    pub fn tcp_new(initial_hosts: impl IntoIterator<Item = SocketAddr>) -> Self {
+    pub fn tcp_new(initial_hosts: impl IntoIterator<Item = Endpoint>) -> Self {
         Self::from_plan(StackPlan::tcp_new(initial_hosts))
     }
 
@@ -126,7 +112,6 @@ impl Config {
     }
 
     /// A plan made by hand.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_plan(plan: StackPlan) -> Self {
         Self { plan, ..Self::empty("preset") }
@@ -165,7 +150,6 @@ impl Config {
     }
 
     /// The plan.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan(&self) -> &StackPlan {
         &self.plan
@@ -179,7 +163,14 @@ impl Config {
         attribute: &str,
         value: &str,
     ) -> Result<Self, ConfigError> {
-        self.plan.set(protocol, attribute, value).map_err(|p| mistake(protocol, p))?;
+        let kind = self
+            .plan
+            .settings(protocol)
+            .and_then(|s| s.list().iter().find(|a| a.name == attribute));
+        let resolved = kind.and_then(|info| units::resolved(info.kind, value));
+        self.plan
+            .set(protocol, attribute, resolved.as_deref().unwrap_or(value))
+            .map_err(|p| mistake(protocol, p))?;
         let name = self.plan.find(protocol).map_or("", ProtocolConfig::name);
         self.origins.insert((name.to_owned(), attribute.to_owned()), "set".to_owned());
         Ok(self)
@@ -192,8 +183,10 @@ impl Config {
             protocol: name.to_owned(),
             suggestion: nearest(name, all.iter().map(ProtocolConfig::name)).map(str::to_owned),
         };
-        let config = ProtocolConfig::named(name);
-        let config = config.ok_or_else(|| unknown(name, &ProtocolConfig::all()))?;
+        let config = Registry::default().get(name);
+        let config = config.ok_or_else(|| {
+            unknown(name, &Registry::default().iter().cloned().collect::<Vec<_>>())
+        })?;
         if self.plan.find(below).is_none() {
             return Err(unknown(below, &self.plan.protocols));
         }
@@ -218,21 +211,21 @@ impl Config {
             return Ok(self);
         }
         let sequencer =
-            ProtocolConfig::named("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
+            Registry::default().get("SEQUENCER").filter(|_| self.plan.find(ABOVE).is_some());
         let Some(sequencer) = sequencer else {
             return Err(ConfigError::Stack(vec![format!(
                 "SEQUENCER belongs below {ABOVE}, which is not in the stack"
             )]));
         };
         self.plan = self.plan.insert_below(ABOVE, sequencer);
-        if let Some(ProtocolConfig::Nakack2(c)) = self.plan.find_mut("NAKACK2") {
+        if let Some(c) = self.plan.find_mut("NAKACK2").and_then(|p| p.get_mut::<Nakack2Config>()) {
             c.retain_limit.0 = c.retain_limit.0.saturating_mul(2);
         }
         Ok(self)
     }
 
     /// As [`Config::with_total_order`], and this member delivers a multicast only when every member has it
-    /// (`SEQUENCER.uniform`, docs/total-order.md). Costs two more message delays. The others need SEQUENCER only.
+    /// (`SEQUENCER.uniform`, docs/guide/total-order.md). Costs two more message delays. The others need SEQUENCER only.
     pub fn with_uniform_order(self) -> Result<Self, ConfigError> {
         self.with_total_order()?.set("SEQUENCER", "uniform", "true")
     }
@@ -243,7 +236,7 @@ impl Config {
     pub fn with_state_protocol(mut self, name: &str) -> Result<Self, ConfigError> {
         const NAMES: [&str; 3] = ["STATE", "STATE_SOCK", "STATE_TRANSFER"];
         let known = NAMES.into_iter().find(|n| n.eq_ignore_ascii_case(name));
-        let Some(config) = known.and_then(ProtocolConfig::named) else {
+        let Some(config) = known.and_then(|name| Registry::default().get(name)) else {
             let suggestion = rgroups_core::types::attributes::nearest(name, NAMES.into_iter())
                 .map(str::to_owned);
             return Err(ConfigError::UnknownProtocol { protocol: name.to_owned(), suggestion });
@@ -273,7 +266,7 @@ impl Config {
     #[must_use]
     pub fn explain(&self) -> Vec<Setting> {
         let mut all = Vec::new();
-        for attributes in self.plan.protocols.iter().filter_map(ProtocolConfig::attributes) {
+        for attributes in self.plan.protocols.iter() {
             for attr in attributes.list() {
                 let protocol = attributes.protocol().to_owned();
                 let attribute = attr.name.to_owned();
@@ -358,22 +351,13 @@ impl Config {
 
     /// Addresses that are written out; the member's own must be of the same version of IP.
     fn other_addresses(&self) -> Vec<(&'static str, IpAddr)> {
-        let mut all = Vec::new();
-        for p in &self.plan.protocols {
-            match p {
-                ProtocolConfig::Udp(c) if c.ip_mcast => {
-                    all.extend(c.mcast_addr.map(|ip| ("UDP.mcast_addr", ip)));
-                }
-                ProtocolConfig::Mping(c) => {
-                    all.extend(c.mcast_addr.map(|ip| ("MPING.mcast_addr", ip)));
-                }
-                ProtocolConfig::TcpPing(c) => {
-                    all.extend(c.initial_hosts.iter().map(|h| ("TCPPING.initial_hosts", h.ip())));
-                }
-                _ => {}
-            }
-        }
-        all
+        let udp = self.plan.config::<UdpConfig>().filter(|c| c.ip_mcast).and_then(|c| c.mcast_addr);
+        let mping = self.plan.config::<MpingConfig>().and_then(|c| c.mcast_addr);
+        let hosts = self.plan.config::<TcpPingConfig>().into_iter().flat_map(|c| &c.initial_hosts);
+        let hosts = hosts.filter_map(Endpoint::addr).map(|at| ("TCPPING.initial_hosts", at.ip()));
+        let groups =
+            [udp.map(|ip| ("UDP.mcast_addr", ip)), mping.map(|ip| ("MPING.mcast_addr", ip))];
+        groups.into_iter().flatten().chain(hosts).collect()
     }
 
     /// What the driver must bind for this configuration.
@@ -384,7 +368,7 @@ impl Config {
         let choice = self.bind_choice()?;
         let place = choice.as_ref().map(bind::Place::from);
         let endpoint = match (self.plan.transport(), place) {
-            (Some(TransportConfig::Udp(c)), Some(place)) => Endpoint::Udp(UdpPlan {
+            (Some(TransportConfig::Udp(c)), Some(place)) => TransportPlan::Udp(UdpPlan {
                 place,
                 port: c.bind_port,
                 port_range: c.port_range,
@@ -395,7 +379,7 @@ impl Config {
                 mcast_recv_buf: size(c.mcast_recv_buf_size),
                 external: External { addr: c.external_addr, port: c.external_port },
             }),
-            (Some(TransportConfig::Tcp(c)), Some(place)) => Endpoint::Tcp(ListenPlan {
+            (Some(TransportConfig::Tcp(c)), Some(place)) => TransportPlan::Tcp(ListenPlan {
                 place,
                 port: c.bind_port,
                 port_range: c.port_range,
@@ -404,19 +388,24 @@ impl Config {
                 nodelay: c.tcp_nodelay,
                 external: External { addr: c.external_addr, port: c.external_port },
             }),
-            (Some(TransportConfig::InProcess(c)), _) => Endpoint::Hub(c.hub),
+            (Some(TransportConfig::InProcess(c)), _) => TransportPlan::Hub(c.hub),
             (Some(TransportConfig::Udp(_) | TransportConfig::Tcp(_)), None) | (None, _) => {
                 return Err(ConnectError::Config(problems(&[PlanProblem::NoTransport])));
             }
         };
         let beacon = place.map(|place| self.beacon(place)).transpose()?.flatten();
-        Ok(NetPlan { endpoint, monitor: self.monitor(), beacon, connect_timeout })
+        Ok(NetPlan {
+            endpoint,
+            listeners: self.plan.listeners().collect(),
+            beacon,
+            connect_timeout,
+        })
     }
 
     /// The sockets of MPING, if the stack has it; on the transport's interface unless another one
     /// is asked for.
     fn beacon(&self, transport: bind::Place) -> Result<Option<MpingPlan>, ConnectError> {
-        let Some(ProtocolConfig::Mping(c)) = self.plan.find("MPING") else { return Ok(None) };
+        let Some(c) = self.plan.config::<MpingConfig>() else { return Ok(None) };
         let place = match &c.bind_addr {
             Some(asked) => bind::Place::from(&self.choose(Some(asked))?),
             None => transport,
@@ -428,33 +417,22 @@ impl Config {
     pub(crate) fn asked(&self, place: IpAddr) -> String {
         let mut asked = Vec::new();
         for p in &self.plan.protocols {
-            match p {
-                ProtocolConfig::Ping(_) => {
-                    if let Some(TransportConfig::Udp(c)) = self.plan.transport() {
-                        asked.extend(c.group(place).map(|group| format!("multicast {group}")));
-                    }
-                }
-                ProtocolConfig::Mping(c) => asked.push(format!("multicast {}", c.group(place))),
-                ProtocolConfig::TcpPing(c) => {
-                    let hosts = c.initial_hosts.iter().map(ToString::to_string);
-                    let hosts = hosts.collect::<Vec<_>>().join(", ");
-                    asked.push(format!("{hosts} and the {} ports above each", c.port_range));
-                }
-                ProtocolConfig::LocalPing(_) => asked.push("this process".into()),
-                _ => {}
+            if p.get::<PingConfig>().is_some() {
+                let group = self.plan.config::<UdpConfig>().and_then(|c| c.group(place));
+                asked.extend(group.map(|group| format!("multicast {group}")));
+            } else if let Some(c) = p.get::<MpingConfig>() {
+                asked.push(format!("multicast {}", c.group(place)));
+            } else if let Some(c) = p.get::<TcpPingConfig>() {
+                let hosts = c.initial_hosts.iter().map(ToString::to_string);
+                let hosts = hosts.collect::<Vec<_>>().join(", ");
+                asked.push(format!("{hosts} and the {} ports above each", c.port_range));
+            } else if p.get::<LocalPingConfig>().is_some() {
+                asked.push("this process".into());
+            } else if p.provider().is_some() {
+                asked.push(p.name().into());
             }
         }
         if asked.is_empty() { "nobody".into() } else { asked.join(", ") }
-    }
-
-    /// Where FD_SOCK2 listens, if the stack has it.
-    pub(crate) fn monitor(&self) -> Option<MonitorPlan> {
-        let number = |attribute: &str, default: u16| {
-            let text = self.plan.get("FD_SOCK2", attribute).ok();
-            text.and_then(|t| t.parse().ok()).unwrap_or(default)
-        };
-        self.plan.find("FD_SOCK2")?;
-        Some(MonitorPlan { offset: number("offset", 100), port_range: number("port_range", 3) })
     }
 }
 

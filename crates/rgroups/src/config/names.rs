@@ -1,7 +1,7 @@
 //! Names of protocols: those that exist here, those that stand for one that does, and those that
 //! JGroups has and this does not.
 
-use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::plan::{ProtocolConfig, Registry};
 use rgroups_core::types::attributes::nearest;
 
 /// What a name in a file means here.
@@ -139,7 +139,8 @@ pub(super) fn of_jgroups(name: &str) -> String {
 }
 
 /// What `name` means here. Case matters, as in JGroups.
-pub(super) fn standing(name: &str) -> Standing {
+pub(super) fn standing(registry: &Registry, name: &str) -> Standing {
+    let here = |name| registry.get(name).filter(|c| c.name() == name);
     let name = plain(name);
     if let Some(config) = here(name) {
         return Standing::Here(config);
@@ -158,16 +159,11 @@ pub(super) fn standing(name: &str) -> Standing {
     if let Some((_, instead)) = OTHERS.iter().find(|(n, _)| *n == name) {
         return Standing::NotYet { instead: *instead };
     }
-    Standing::Unknown { nearest: near(name) }
+    Standing::Unknown { nearest: near(registry, name) }
 }
 
-fn here(name: &str) -> Option<ProtocolConfig> {
-    ProtocolConfig::named(name).filter(|c| c.name() == name)
-}
-
-fn near(name: &str) -> Option<String> {
-    let here = ProtocolConfig::all();
-    let known = here.iter().map(ProtocolConfig::name);
+fn near(registry: &Registry, name: &str) -> Option<String> {
+    let known = registry.iter().map(ProtocolConfig::name);
     let known = known
         .chain(SAME.iter().map(|(n, ..)| *n))
         .chain(PASSIVE.iter().map(|(n, _)| *n))
@@ -182,17 +178,25 @@ mod tests {
     #[test]
     fn packages_in_front_of_a_name_do_not_matter() {
         for name in ["GMS", "pbcast.GMS", "org.jgroups.protocols.pbcast.GMS"] {
-            assert!(matches!(standing(name), Standing::Here(c) if c.name() == "GMS"), "{name}");
+            assert!(
+                matches!(standing(&Registry::default(), name), Standing::Here(c) if c.name() == "GMS"),
+                "{name}"
+            );
         }
         assert_eq!(plain("relay.RELAY3"), "RELAY3");
     }
 
     #[test]
     fn a_protocol_that_only_jgroups_has_is_told_from_a_slip() {
-        assert!(matches!(standing("FD_SOCK"), Standing::NotYet { instead: Some("FD_SOCK2") }));
+        assert!(matches!(
+            standing(&Registry::default(), "FD_SOCK"),
+            Standing::NotYet { instead: Some("FD_SOCK2") }
+        ));
         let slips = [("PNIG", "PING"), ("ping", "PING"), ("FD_SOK2", "FD_SOCK2")];
         for (slip, meant) in slips {
-            let Standing::Unknown { nearest } = standing(slip) else { panic!("{slip} is unknown") };
+            let Standing::Unknown { nearest } = standing(&Registry::default(), slip) else {
+                panic!("{slip} is unknown")
+            };
             assert_eq!(nearest.as_deref(), Some(meant));
         }
     }
@@ -200,10 +204,10 @@ mod tests {
     #[test]
     fn what_stands_for_another_exists() {
         for (name, ..) in SAME {
-            assert!(matches!(standing(name), Standing::As { .. }), "{name}");
+            assert!(matches!(standing(&Registry::default(), name), Standing::As { .. }), "{name}");
         }
         for (_, instead) in OTHERS {
-            assert!(instead.is_none_or(|i| here(i).is_some()), "{instead:?}");
+            assert!(instead.is_none_or(|i| Registry::default().get(i).is_some()), "{instead:?}");
         }
     }
 }

@@ -2,8 +2,7 @@
 //! Neither exists here yet; their form is checked all the same, so that a file is known to be right.
 
 use super::names;
-use super::source::Element;
-use super::source::Session;
+use super::source::{Element, Session};
 
 /// Checks the block of a protocol that has one.
 pub(super) fn check(session: &mut Session, e: &Element) {
@@ -94,8 +93,7 @@ fn sites(session: &mut Session, e: &Element) {
 
 #[cfg(test)]
 mod tests {
-    use crate::ConfigError;
-    use crate::ConfigLoader;
+    use crate::{ConfigError, ConfigLoader};
 
     fn told(block: &str) -> Vec<String> {
         let text = format!("<config><UDP/>{block}</config>");

@@ -1,9 +1,6 @@
 //! The texts that a configuration comes from, and places in them.
 
-use super::report::Diagnostic;
-use super::report::Excerpt;
-use super::report::Location;
-use super::report::Severity;
+use crate::types::config_report::{Diagnostic, Excerpt, Location, Severity};
 use std::path::PathBuf;
 
 /// At most so many findings are kept.

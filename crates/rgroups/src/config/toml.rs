@@ -10,17 +10,8 @@
 //! include = "rest.toml"
 //! ```
 
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Session;
-use super::source::Span;
-use super::source::Text;
-use toml_edit::ArrayOfTables;
-use toml_edit::Document;
-use toml_edit::Item;
-use toml_edit::Table;
-use toml_edit::TableLike;
-use toml_edit::Value;
+use super::source::{Attribute, Element, Session, Span, Text};
+use toml_edit::{ArrayOfTables, Document, Item, Table, TableLike, Value};
 
 /// Reads a whole text into a tree like the one of an XML file.
 pub(super) fn parse(session: &mut Session, source: usize) -> Option<Element> {

@@ -1,9 +1,9 @@
 //! What values mean. XML files mean what they mean to JGroups, oddities included, and a warning
 //! says so where that is hardly what was meant; elsewhere units are exact.
 
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::attributes::ByteSize;
-use std::net::SocketAddr;
+use rgroups_core::Endpoint;
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// A value as the protocol's configuration reads it, and what is odd about it.
@@ -127,42 +127,17 @@ fn grouped(n: u64) -> String {
     out
 }
 
-/// Addresses in JGroups' form, `host[port],host[port]`; `host:port` is read too. Names are asked of
-/// the system, which may take its time.
-pub(super) fn hosts(value: &str) -> Result<Vec<SocketAddr>, String> {
-    let mut all: Vec<SocketAddr> = Vec::new();
-    for one in value.split(',').map(str::trim).filter(|p| !p.is_empty()) {
-        for found in host(one)? {
-            if !all.contains(&found) {
-                all.push(found);
-            }
+/// Resolves the value of an attribute that holds one IP address, if it is a known host name. Blocks.
+pub(super) fn resolved(kind: &str, value: &str) -> Option<String> {
+    if kind != <IpAddr as AttrValue>::KIND || IpAddr::parse(value).is_some() {
+        return None;
+    }
+    match format!("{}:0", value.trim()).parse().ok()? {
+        Endpoint::Addr(addr) => Some(addr.ip().to_string()),
+        Endpoint::Name(host, _) => {
+            crate::discovery::resolve(&host).ok()?.first().map(IpAddr::to_string)
         }
     }
-    Ok(all)
-}
-
-fn host(text: &str) -> Result<Vec<SocketAddr>, String> {
-    if let Ok(address) = text.parse() {
-        return Ok(vec![address]);
-    }
-    let parts = match text.strip_suffix(']').and_then(|t| t.rsplit_once('[')) {
-        Some(parts) => Some(parts),
-        None => text.rsplit_once(':'),
-    };
-    let Some((name, port)) = parts else { return Err(format!("{text:?} has no port")) };
-    let port: u16 = port.trim().parse().map_err(|_| format!("{port:?} is no port"))?;
-    resolve(name.trim(), port)
-}
-
-fn resolve(name: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-    if name.eq_ignore_ascii_case("localhost") {
-        return Ok(vec![([127, 0, 0, 1], port).into()]);
-    }
-    if let Ok(ip) = name.parse::<std::net::IpAddr>() {
-        return Ok(vec![(ip, port).into()]);
-    }
-    let found = std::net::ToSocketAddrs::to_socket_addrs(&(name, port));
-    found.map(Iterator::collect).map_err(|e| format!("the host {name:?} was not found ({e})"))
 }
 
 #[cfg(test)]
@@ -223,14 +198,5 @@ mod tests {
         assert_eq!(truth("TRUE").text, "true");
         let yes = truth("yes");
         assert_eq!((yes.text.as_str(), yes.oddity.is_some()), ("false", true));
-    }
-
-    #[test]
-    fn hosts_have_ports_in_brackets() {
-        let found = hosts("localhost[7800], 10.0.0.1[7801],10.0.0.1:7801,[::1]:5").expect("read");
-        let found: Vec<String> = found.iter().map(ToString::to_string).collect();
-        assert_eq!(found, ["127.0.0.1:7800", "10.0.0.1:7801", "[::1]:5"]);
-        assert_eq!(hosts("10.0.0.1").expect_err("no port"), "\"10.0.0.1\" has no port");
-        assert!(hosts("10.0.0.1[x]").is_err());
     }
 }

@@ -1,23 +1,13 @@
 //! Writes stacks in either form: what is in effect, or a file as it was written.
 
-use super::Config;
 use super::assemble::with_defaults_of_jgroups;
-use super::ignored_attributes;
 use super::load::ConfigLoader;
-use super::names;
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Form;
-use super::source::Session;
-use super::units;
-use crate::error::ConfigError;
-use rgroups_core::plan::DIAG_PREFIX;
-use rgroups_core::plan::DiagConfig;
-use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::types::attributes::AttrInfo;
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::attributes::Attributes;
-use rgroups_core::types::attributes::ByteSize;
+use super::source::{Attribute, Element, Form, Session};
+use super::{Config, ignored_attributes, names, units};
+use crate::types::error::ConfigError;
+use rgroups_core::Endpoint;
+use rgroups_core::plan::{DIAG_PREFIX, DiagConfig, ProtocolConfig, Registry};
+use rgroups_core::types::attributes::{AttrInfo, AttrValue, Attributes, ByteSize};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
@@ -71,8 +61,8 @@ fn entry(loader: &ConfigLoader, session: &Session, e: &Element, is_protocol: boo
 
 /// The kind of an attribute that is read here.
 fn kind(protocol: &str, attribute: &str) -> Option<&'static str> {
-    let config = ProtocolConfig::named(protocol)?;
-    let attributes = config.attributes()?.list();
+    let config = Registry::default().get(protocol)?;
+    let attributes = config.list();
     attributes.iter().find(|a| a.name == ignored_attributes::renamed(attribute)).map(|a| a.kind)
 }
 
@@ -199,17 +189,17 @@ impl Config {
 
     fn entry(&self, config: &ProtocolConfig) -> Entry {
         let name = config.name();
-        let default = ProtocolConfig::named(name).map(with_defaults_of_jgroups);
+        let default = Registry::default().get(name).map(with_defaults_of_jgroups);
         let mut attributes = Vec::new();
-        for info in config.attributes().map_or(&[][..], |a| a.list()) {
-            let value = |c: &ProtocolConfig| c.attributes().and_then(|a| a.show(info.name));
+        for info in config.list() {
+            let value = |c: &ProtocolConfig| c.show(info.name);
             let key = (name.to_owned(), info.name.to_owned());
             let derived = self.origins.get(&key).is_some_and(|o| o == "derived");
             if derived || value(config) == default.as_ref().and_then(value) {
                 continue;
             }
             let shown = value(config).unwrap_or_default();
-            let xml = if info.kind == <Vec<SocketAddr> as AttrValue>::KIND {
+            let xml = if info.kind == <Vec<Endpoint> as AttrValue>::KIND {
                 bracketed(&shown)
             } else {
                 shown.clone()

@@ -2,11 +2,7 @@
 //! `/ >` ends an element, a backslash takes the next character as it is. Goes on after a mistake
 //! where it can, so that all of them are reported.
 
-use super::source::Attribute;
-use super::source::Element;
-use super::source::Session;
-use super::source::Span;
-use super::source::Text;
+use super::source::{Attribute, Element, Session, Span, Text};
 use rgroups_core::types::attributes::nearest;
 
 /// Elements inside elements, so deep.
@@ -396,8 +392,7 @@ fn entity(name: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::source::Form;
-    use super::super::source::Source;
+    use super::super::source::{Form, Source};
     use super::*;
 
     fn read(text: &str) -> (Option<Element>, Vec<String>) {
@@ -410,7 +405,7 @@ mod tests {
         });
         let root = parse(&mut session, source);
         let findings = session.into_findings();
-        let line = |f: &super::super::report::Diagnostic| {
+        let line = |f: &crate::Diagnostic| {
             let p = f.place().expect("placed");
             format!("{}:{} {}", p.line, p.column, f.message())
         };

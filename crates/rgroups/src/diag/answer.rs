@@ -2,13 +2,9 @@
 
 use super::request::Request;
 use crate::config::Config;
-use crate::shared::Shared;
-use crate::stats::Credit;
-use crate::stats::ForeignTraffic;
-use crate::stats::Inspection;
-use crate::stats::Stats;
-use crate::stats::Window;
-use crate::view::View;
+use crate::driver::shared::Shared;
+use crate::types::stats::{Credit, ForeignTraffic, Inspection, Stats, Window};
+use crate::types::view::View;
 use rgroups_core::plan::ProtocolConfig;
 use std::net::SocketAddr;
 

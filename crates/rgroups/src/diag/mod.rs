@@ -10,11 +10,10 @@ mod answer;
 mod request;
 mod sockets;
 
-use crate::command_queue::Request as Inside;
 use crate::config::Config;
-use crate::shared::Ended;
-use crate::shared::Shared;
-use crate::stats::Inspection;
+use crate::driver::command_queue::Request as Inside;
+use crate::driver::shared::{Ended, Shared};
+use crate::types::stats::Inspection;
 use answer::Snapshot;
 use mio::Waker;
 use request::Request;
@@ -22,14 +21,10 @@ use rgroups_core::plan::DiagConfig;
 use sockets::Sockets;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::PoisonError;
-use std::sync::Weak;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, Weak};
 use std::thread::JoinHandle;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -52,6 +47,9 @@ struct Subject {
     physical: SocketAddr,
     stop: Arc<AtomicBool>,
 }
+
+/// Registered only so that it stops when the member ends.
+impl crate::driver::Service for Diagnostics {}
 
 impl Diagnostics {
     /// Starts the handler of a member if its configuration asks for one.

@@ -1,7 +1,6 @@
 //! Requests: words, behind the proof of a passcode where one is asked for.
 
-use sha1::Digest;
-use sha1::Sha1;
+use sha1::{Digest, Sha1};
 
 /// A request is no longer than this.
 pub(super) const LIMIT: usize = 10_000;

@@ -1,33 +1,16 @@
 //! The sockets of the diagnostics handler, and the thread that waits on them.
 
 use super::request::LIMIT;
-use if_addrs::IfAddr;
-use if_addrs::Interface;
-use mio::Events;
-use mio::Interest;
-use mio::Poll;
-use mio::Token;
-use mio::Waker;
-use mio::net::TcpListener;
-use mio::net::UdpSocket;
+use if_addrs::{IfAddr, Interface};
+use mio::net::{TcpListener, UdpSocket};
+use mio::{Events, Interest, Poll, Token, Waker};
 use rgroups_core::plan::DiagConfig;
-use socket2::Domain;
-use socket2::Protocol;
-use socket2::Socket;
-use socket2::Type;
-use std::io::ErrorKind;
-use std::io::Read;
-use std::io::Write;
-use std::io::{self};
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
-use std::net::TcpStream;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
+use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 const WAKER: Token = Token(0);
 const UDP: Token = Token(1);

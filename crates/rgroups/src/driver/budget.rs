@@ -2,7 +2,8 @@
 
 use super::report::accounts;
 use crate::Address;
-use crate::shared::Shared;
+use crate::driver::shared::Shared;
+use crate::log::log;
 use rgroups_core::node::Node;
 
 /// What the program can spare for what this member holds.
@@ -23,12 +24,7 @@ impl Budget {
         let owed: u64 = others.map(|a| a.max).sum();
         let exceeds = owed > self.bytes;
         if exceeds && !self.exceeded {
-            let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-            tracing::warn!(
-                cluster,
-                member,
-                code = "RG0414",
-                "the other members may have {owed} bytes waiting here, the memory budget is {}: \
+            log!(warn, shared, code = "RG0414"; "the other members may have {owed} bytes waiting here, the memory budget is {}: \
                  lower max_credits of MFC and UFC everywhere, or raise the budget",
                 self.bytes
             );

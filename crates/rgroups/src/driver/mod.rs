@@ -1,20 +1,32 @@
-//! What runs a member: its node, its network, its queues.
+//! Runs a member: its node, its sockets, and the queues to and from the application.
 //!
-//! A [`Member`] does one turn at a time and never blocks in it. Who calls it is the choice of a
-//! driver: [`thread`] gives every member a thread, [`Pump`] lets the caller do it.
+//! A [`Member`] works in turns and never blocks inside one. Waiting between turns is left to a
+//! driver: [`thread`] blocks on a thread of its own, [`task`] awaits on a tokio runtime, and
+//! [`Pump`](crate::Pump) lets the caller wait.
 
 mod budget;
-mod calls;
-mod holds;
+pub(crate) mod command_queue;
+mod event;
+pub(crate) mod event_queue;
 mod member;
-mod pump;
+mod pending;
+mod providers;
 mod report;
+mod service;
+pub(crate) mod shared;
+pub(crate) mod size_limits;
+pub(crate) mod state;
 mod states;
+#[cfg(unix)]
+pub(crate) mod task;
 pub(crate) mod thread;
 mod timer_deferral;
 mod waits;
 mod warnings;
 
 pub(crate) use budget::Budget;
+pub use event::Event;
 pub(crate) use member::Member;
-pub use pump::Pump;
+pub use member::Step;
+pub(crate) use providers::Providers;
+pub(crate) use service::{Service, Services};

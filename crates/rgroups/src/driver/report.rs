@@ -1,22 +1,16 @@
 //! What a member says about itself.
 
 use crate::Address;
-use crate::error::CloseError;
-use crate::shared::Shared;
-use crate::stats::Credit;
-use crate::stats::ForeignTraffic;
-use crate::stats::Inspection;
-use crate::stats::Stability;
-use crate::stats::Suspicion;
-use crate::stats::Window;
-use rgroups_core::DropReason;
-use rgroups_core::Pool;
-use rgroups_core::Query;
-use rgroups_core::Time;
+use crate::driver::shared::Shared;
+use crate::log::log;
+use crate::types::error::CloseError;
+use crate::types::stats::{Credit, ForeignTraffic, Inspection, Stability, Suspicion, Window};
 use rgroups_core::node::Node;
 use rgroups_core::stack::query::CreditAccount;
 use rgroups_core::types::foreign_traffic;
-use rgroups_core::{self as core};
+use rgroups_core::{
+    DropReason, Pool, Query, Time, {self as core},
+};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -103,7 +97,6 @@ pub(super) fn escaped(name: &[u8]) -> String {
 /// Says that this member is the first, what came of its search (`how`), and whom else it heard, as
 /// that may be the reason.
 pub(crate) fn founded(shared: &Shared, node: &Node, place: SocketAddr, how: &str) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let clusters = &node.stack().strangers().clusters;
     let others: Vec<String> = clusters
         .iter()
@@ -113,12 +106,9 @@ pub(crate) fn founded(shared: &Shared, node: &Node, place: SocketAddr, how: &str
         [] => String::new(),
         some => format!("; heard {} (not ours)", some.join(", ")),
     };
-    tracing::info!(
-        // A target of its own, so that programs can show this line and no other.
-        target: "rgroups::founded",
-        cluster,
-        member,
-        code = "RG0302",
+    // A target of its own, so that programs can show this line and no other.
+    log!(
+        info target "rgroups::founded", shared, code = "RG0302";
         "started a new group as coordinator at {place}: {how}; looked at {}{heard}. If others \
          should be there: rgroups doctor",
         shared.asked
@@ -127,12 +117,9 @@ pub(crate) fn founded(shared: &Shared, node: &Node, place: SocketAddr, how: &str
 
 /// The credit accounts of both pools.
 pub(super) fn accounts(node: &Node) -> impl Iterator<Item = CreditAccount> {
-    let lists = [Pool::Multicast, Pool::Unicast].into_iter().filter_map(|pool| {
-        match node.stack().ask(|reply| Query::Credits(pool, reply)) {
-            Some(list) => Some(list),
-            _ => None,
-        }
-    });
+    let lists = [Pool::Multicast, Pool::Unicast]
+        .into_iter()
+        .filter_map(|pool| node.stack().ask(|reply| Query::Credits(pool, reply)));
     lists.flatten()
 }
 
@@ -144,7 +131,6 @@ pub(crate) fn blocked(
     since: Duration,
     (untold, within): (u64, Duration),
 ) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let seconds = since.as_secs_f64();
     let like_it = match untold {
         0 => String::new(),
@@ -160,11 +146,7 @@ pub(crate) fn blocked(
                  nobody wants them"
             ),
         };
-        tracing::warn!(
-            cluster,
-            member,
-            code = "RG0410",
-            "blocked for {seconds:.1} s by this member itself: {why}{like_it}"
+        log!(warn, shared, code = "RG0410"; "blocked for {seconds:.1} s by this member itself: {why}{like_it}"
         );
         return;
     }
@@ -179,11 +161,7 @@ pub(crate) fn blocked(
     };
     let who = by.iter().map(one).collect::<Vec<_>>().join(", ");
     let slow = shared.labels(by);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0410",
-        "blocked for {seconds:.1} s: no credits from {who}. Either the application of {slow} is \
+    log!(warn, shared, code = "RG0410"; "blocked for {seconds:.1} s: no credits from {who}. Either the application of {slow} is \
          slow to read its events, or the network to it is. Options: speed it up, raise \
          max_credits, or send with NO_FC (unbounded memory there){like_it}"
     );
@@ -191,12 +169,7 @@ pub(crate) fn blocked(
 
 /// Says that survivors may differ in the last messages of former members.
 pub(crate) fn flush_incomplete(shared: &Shared, of: &[Address]) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0415",
-        "excluded, and whether all that stay have the same last messages of them is not known: {}",
+    log!(warn, shared, code = "RG0415"; "excluded, and whether all that stay have the same last messages of them is not known: {}",
         shared.labels(of)
     );
 }
@@ -207,18 +180,12 @@ pub(crate) fn undelivered(shared: &Shared, by: &[core::Uuid]) {
     let error = shared
         .undelivered
         .get_or_init(|| CloseError::Undelivered { blocked_on: shared.labels(&by) });
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-    tracing::warn!(cluster, member, code = "RG0309", "{error}");
+    log!(warn, shared, code = "RG0309"; "{error}");
 }
 
 /// Says that a change of the view is not synchronous, although this member wants that.
 pub(crate) fn not_synchronous(shared: &Shared, view: core::ViewId) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0419",
-        "who installs view {} may not have delivered the same before it: a member of it has no \
+    log!(warn, shared, code = "RG0419"; "who installs view {} may not have delivered the same before it: a member of it has no \
          view_synchrony, or somebody did not answer in time",
         view.id
     );
@@ -226,13 +193,8 @@ pub(crate) fn not_synchronous(shared: &Shared, view: core::ViewId) {
 
 /// Says who is to be excluded, who accused it, and why.
 pub(crate) fn suspected(shared: &Shared, s: &core::Suspicion) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let who = |m| shared.label(Address(m));
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0308",
-        "excludes {}, accused by {}: {}. It has not answered since",
+    log!(warn, shared, code = "RG0308"; "excludes {}, accused by {}: {}. It has not answered since",
         who(s.member),
         if s.by == shared.local.0 { "this member".to_owned() } else { who(s.by) },
         s.why
@@ -245,42 +207,31 @@ pub(crate) fn primary_status(
     view: core::ViewId,
     primary_status: core::PrimaryStatus,
 ) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let view = view.id;
     match primary_status {
         core::PrimaryStatus::Yes => {
-            tracing::info!(cluster, member, view, "the view is the primary one");
+            log!(info, shared, view = view; "the view is the primary one");
         }
         core::PrimaryStatus::No => {
             let code = "RG0306";
-            tracing::warn!(cluster, member, code, view, "the view is not the primary one");
+            log!(warn, shared, code = code, view = view; "the view is not the primary one");
         }
         core::PrimaryStatus::Unknown => {
-            tracing::info!(cluster, member, view, "whether the view is primary is not known");
+            log!(info, shared, view = view; "whether the view is primary is not known");
         }
     }
 }
 
 /// Says that no primary view can be agreed on with `other`.
 pub(crate) fn primary_rules_differ(shared: &Shared, other: Address) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0307",
-        "{} has another policy or quorum in PRIMARY: no view with it can be primary",
+    log!(warn, shared, code = "RG0307"; "{} has another policy or quorum in PRIMARY: no view with it can be primary",
         shared.label(other)
     );
 }
 
 /// Says that messages of `of` are kept no longer than until they are delivered.
 pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0416",
-        "delivered messages of {} had to go before everybody has them: there is no room for more. \
+    log!(warn, shared, code = "RG0416"; "delivered messages of {} had to go before everybody has them: there is no room for more. \
          If it dies now, they cannot be had from here",
         shared.label(of)
     );
@@ -288,13 +239,8 @@ pub(crate) fn unstable_evicted(shared: &Shared, of: Address) {
 
 /// Says, once, that a synchronous send waits for a JGroups member that may not answer.
 pub(crate) fn may_have_no_rsvp(shared: &Shared, other: Address) {
-    let (cluster, member) = (shared.cluster.as_str(), &*shared.name);
     let who = shared.label(other);
-    tracing::warn!(
-        cluster,
-        member,
-        code = "RG0432",
-        "a send waits for {who}, a JGroups member that has acknowledged nothing so far. If its \
+    log!(warn, shared, code = "RG0432"; "a send waits for {who}, a JGroups member that has acknowledged nothing so far. If its \
          stack has no RSVP, its acknowledgement at the levels OnReceive and OnContiguous is read \
          from STABLE, which takes up to stable.desired_avg_gossip, and at OnDeliver it stays missing"
     );

@@ -1,18 +1,12 @@
 //! States that are being fetched and given.
 
-use crate::event_queue::Item;
-use crate::shared::Shared;
-use crate::state::Fetched;
-use crate::state::Form;
-use crate::state::Inflow;
-use crate::state::Outlet;
-use crate::state::fetch_from_socket;
+use crate::driver::event_queue::Item;
+use crate::driver::shared::Shared;
+use crate::driver::state::{Fetched, Form, Inflow, Outlet, fetch_from_socket};
 use bytes::Bytes;
-use rgroups_core::AppEvent;
-use rgroups_core::OpId;
+use rgroups_core::{AppEvent, OpId};
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// Those of one member.
 #[derive(Debug, Default)]

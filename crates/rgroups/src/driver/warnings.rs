@@ -2,13 +2,11 @@
 //! like it are counted and told once a minute ("317 like it in the last minute").
 
 use super::report::escaped;
-use crate::codes;
+use crate::types::codes;
 use bytes::Bytes;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::types::foreign_traffic::ForeignTraffic;
-use rgroups_core::types::foreign_traffic::ForeignTrafficLog;
+use rgroups_core::types::foreign_traffic::{ForeignTraffic, ForeignTrafficLog};
 use rgroups_core::wire::Version;
+use rgroups_core::{Time, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -163,7 +161,7 @@ fn line(what: &What, heard: &ForeignTraffic, name: impl Fn(Uuid) -> String) -> S
     let from = heard.from.map_or_else(|| "an unknown peer".to_owned(), |at| at.to_string());
     match what {
         What::Version(v) => {
-            format!("dropped a packet from {from}: version {v}, ours is {}", Version::OURS)
+            format!("dropped a packet from {from}: version {v}, ours is {}", Version::CURRENT)
         }
         What::Cluster(c) => {
             format!("dropped a message from {from}: cluster \"{}\" is not ours", escaped(c))
@@ -252,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_version_that_goes_with_ours_is_no_complaint() {
-        let near = Version(Version::OURS.0 - 1);
+        let near = Version(Version::CURRENT.0 - 1);
         let s = ForeignTrafficLog {
             versions: [(near, heard(9))].into(),
             ..ForeignTrafficLog::default()

@@ -7,10 +7,8 @@
 
 #![allow(unsafe_code)]
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use mio::net::TcpStream;
-use mio::net::UdpSocket;
+use bytes::{Bytes, BytesMut};
+use mio::net::{TcpStream, UdpSocket};
 use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
@@ -76,8 +74,7 @@ pub(crate) fn read_stream(stream: &TcpStream, buffer: &mut BytesMut) -> io::Resu
 #[cfg(target_os = "linux")]
 mod imp {
     use super::*;
-    use socket2::SockAddr;
-    use socket2::SockAddrStorage;
+    use socket2::{SockAddr, SockAddrStorage};
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;
 
@@ -315,10 +312,7 @@ mod imp {
     }
 }
 
-pub(crate) use imp::joinable;
-pub(crate) use imp::offload;
-pub(crate) use imp::receive;
-pub(crate) use imp::send;
+pub(crate) use imp::{joinable, offload, receive, send};
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {

@@ -17,22 +17,15 @@ pub(crate) mod udp;
 
 use bind::Place;
 use faults::Faults;
-use mio::Events;
-use mio::Poll;
-use mio::Token;
-use mio::Waker;
-use mping::MpingPlan;
-use mping::MpingSocket;
-use rgroups_core::node::Bound;
-use rgroups_core::node::Cast;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use mio::{Events, Poll, Token, Waker};
+use mping::{MpingPlan, MpingSocket};
+use rgroups_core::node::{Bound, Cast, RawEvent, RawOp};
+use rgroups_core::stack::net::Listener;
+use rgroups_core::wire::ProtId;
 use std::io;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tcp::Streams;
 
 const WAKER: Token = Token(0);
@@ -83,22 +76,13 @@ pub(crate) struct Net {
 
 /// What a member asks to be bound.
 #[derive(Clone, Debug)]
-pub(crate) enum Endpoint {
+pub(crate) enum TransportPlan {
     /// Datagram sockets.
     Udp(udp::UdpPlan),
     /// A listener.
     Tcp(tcp::ListenPlan),
     /// A place in the hub of this name.
     Hub(String),
-}
-
-/// Where FD_SOCK2 may listen, relative to the transport's port.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct MonitorPlan {
-    /// Distance from the transport's port.
-    pub(crate) offset: u16,
-    /// How many further ports are tried.
-    pub(crate) port_range: u16,
 }
 
 /// What is told to others instead of the bound address.
@@ -126,9 +110,9 @@ impl External {
 /// Everything that a member asks to be bound.
 #[derive(Clone, Debug)]
 pub(crate) struct NetPlan {
-    pub(crate) endpoint: Endpoint,
-    /// FD_SOCK2, if the stack has it.
-    pub(crate) monitor: Option<MonitorPlan>,
+    pub(crate) endpoint: TransportPlan,
+    /// The listeners of the layers that own streams.
+    pub(crate) listeners: Vec<(ProtId, Listener)>,
     /// The multicasts of MPING, if the stack has it.
     pub(crate) beacon: Option<MpingPlan>,
     /// How long a call to a peer may take.
@@ -152,27 +136,25 @@ impl BindFailure {
 impl Net {
     /// Binds everything. Nothing stays open when an error is returned.
     pub(crate) fn bind(plan: &NetPlan) -> Result<Net, BindFailure> {
-        let NetPlan { endpoint, monitor, beacon, connect_timeout } = plan;
+        let NetPlan { endpoint, listeners, beacon, connect_timeout } = plan;
         let poll = Poll::new().map_err(|e| BindFailure::new("poll", e))?;
         let registry = poll.registry();
         let mut streams =
             Streams::new(registry, *connect_timeout).map_err(|e| BindFailure::new("poll", e))?;
         let (datagrams, transport, place) = match endpoint {
-            Endpoint::Udp(plan) => {
+            TransportPlan::Udp(plan) => {
                 let (udp, at) = udp::Udp::bind(plan, registry, |at| {
                     let port = at.port();
-                    monitor.is_none_or(|m| streams.listen_monitor(plan.place, port, m).is_ok())
+                    streams.listen_layers(plan.place, port, listeners).is_ok()
                 })?;
                 (Datagrams::Udp(udp), at, plan.place)
             }
-            Endpoint::Tcp(plan) => {
+            TransportPlan::Tcp(plan) => {
                 let at = streams.listen_transport(plan)?;
-                if let Some(m) = monitor {
-                    streams.listen_monitor(plan.place, at.port(), *m)?;
-                }
+                streams.listen_layers(plan.place, at.port(), listeners)?;
                 (Datagrams::None, plan.external.announced(at), plan.place)
             }
-            Endpoint::Hub(name) => {
+            TransportPlan::Hub(name) => {
                 let waker = Waker::new(registry, WAKER).map_err(|e| BindFailure::new("poll", e))?;
                 let port = hub::Port::open(name, Arc::new(waker))
                     .map_err(|e| BindFailure::new(format!("a place in hub {name:?}"), e))?;
@@ -182,7 +164,7 @@ impl Net {
         };
         streams.place = Some(place);
         let beacon = beacon.as_ref().map(|b| MpingSocket::bind(b, registry)).transpose()?;
-        let bound = Bound { transport, monitor: streams.monitor_address() };
+        let bound = Bound { transport, listeners: streams.layer_addresses() };
         Ok(Net {
             events: Events::with_capacity(256),
             poll,
@@ -196,31 +178,29 @@ impl Net {
     }
 
     /// Where the member can be reached.
-    pub(crate) fn bound(&self) -> Bound {
-        self.bound
+    pub(crate) fn bound(&self) -> &Bound {
+        &self.bound
     }
 
     /// What other threads use to end [`Net::wait`].
-    pub(crate) fn waker(&self) -> io::Result<Arc<Waker>> {
-        match &self.datagrams {
-            Datagrams::Hub(port) => Ok(port.waker()),
+    pub(crate) fn waker(&self) -> io::Result<std::task::Waker> {
+        let waker = match &self.datagrams {
+            Datagrams::Hub(port) => port.waker(),
             Datagrams::Udp(_) | Datagrams::None => {
-                Ok(Arc::new(Waker::new(self.poll.registry(), WAKER)?))
+                Arc::new(Waker::new(self.poll.registry(), WAKER)?)
             }
-        }
+        };
+        Ok(Arc::new(PollWaker(waker)).into())
+    }
+
+    /// Returns the time at which a connection times out next.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.streams.next_deadline()
     }
 
     /// Sleeps until something is ready, somebody wakes it, or `timeout` is over. With input or
     /// output known to be possible it only looks.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
-        let timeout = if self.has_input() { Some(Duration::ZERO) } else { timeout };
-        let timeout = match (timeout, self.streams.next_deadline()) {
-            (t, None) => t,
-            (t, Some(d)) => {
-                let until = d.saturating_duration_since(Instant::now());
-                Some(t.map_or(until, |t| t.min(until)))
-            }
-        };
         self.counters.system_calls += 1;
         // EINTR and the like: an empty turn follows, and then the next wait.
         if self.poll.poll(&mut self.events, timeout).is_err() {
@@ -252,7 +232,9 @@ impl Net {
             Datagrams::Hub(port) => port.has_input(),
             Datagrams::None => false,
         };
+        // A full buffer of events may have left others in the poll.
         datagrams
+            || self.events.iter().count() == self.events.capacity()
             || self.beacon.as_ref().is_some_and(MpingSocket::has_input)
             || self.streams.has_input()
     }
@@ -274,26 +256,29 @@ impl Net {
     /// Carries out one operation. Datagrams are collected until [`Net::flush`].
     pub(crate) fn apply(&mut self, op: RawOp) {
         match op {
-            RawOp::Datagram { to: Cast::Discovery, bytes } => match &self.beacon {
-                Some(beacon) => beacon.send(&bytes, &mut self.counters),
-                None => self.counters.datagrams_dropped += 1,
-            },
-            RawOp::Datagram { to, bytes } => {
-                if matches!(to, Cast::To(a) if self.faults.blocks(a)) {
-                    return;
-                }
-                match &mut self.datagrams {
-                    Datagrams::Udp(udp) => udp.queue(to, bytes, &mut self.counters),
-                    Datagrams::Hub(port) => port.send(to, &bytes, &mut self.counters),
-                    Datagrams::None => self.counters.datagrams_dropped += 1,
-                }
+            RawOp::Datagram { to, bytes, segment_size } => {
+                RawOp::segments(bytes, segment_size).for_each(|bytes| self.send(to, bytes));
             }
+            // The member passes these to its providers.
+            RawOp::Provider(..) => {}
             RawOp::Connect { conn, port, to } => {
                 self.streams.connect(conn, port, to, self.faults.blocks_stream(to));
             }
             RawOp::Write { conn, bytes } => self.streams.write(conn, bytes, &mut self.counters),
             RawOp::Close { conn, how } => self.streams.close(conn, how),
             RawOp::Finished => self.streams.finish(),
+        }
+    }
+
+    fn send(&mut self, to: Cast, bytes: bytes::Bytes) {
+        match (to, &mut self.datagrams, &self.beacon) {
+            (Cast::To(peer), _, _) if self.faults.blocks(peer) => {}
+            (Cast::Discovery, _, Some(mping)) => mping.send(&bytes, &mut self.counters),
+            (Cast::Discovery, _, None) | (_, Datagrams::None, _) => {
+                self.counters.datagrams_dropped += 1
+            }
+            (_, Datagrams::Udp(udp), _) => udp.queue(to, bytes, &mut self.counters),
+            (_, Datagrams::Hub(port), _) => port.send(to, &bytes, &mut self.counters),
         }
     }
 
@@ -332,5 +317,26 @@ impl Net {
     /// What happened so far.
     pub(crate) fn counters(&self) -> NetCounters {
         self.counters
+    }
+}
+
+#[cfg(unix)]
+impl std::os::fd::AsRawFd for Net {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        self.poll.as_raw_fd()
+    }
+}
+
+/// Interrupts [`Net::wait`].
+struct PollWaker(Arc<Waker>);
+
+impl std::task::Wake for PollWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        // This fails only if the poll is gone, and then no driver waits.
+        let _ = self.0.wake();
     }
 }

@@ -1,19 +1,14 @@
 //! The sockets of MPING: requests of discovery are multicast to a group of their own, beside a
 //! transport over streams. They are few and small, and may be lost like any datagram.
 
-use super::BEACON;
-use super::BindFailure;
-use super::NetCounters;
 use super::bind::Place;
 use super::mmsg::Slots;
-use super::mmsg::{self};
-use super::udp::bind_multicast;
-use super::udp::on_link;
-use super::udp::open_sender;
+use super::udp::{bind_multicast, on_link, open_sender};
+use super::{BEACON, BindFailure, NetCounters, mmsg};
+use crate::log::log;
 use bytes::Bytes;
-use mio::Interest;
-use mio::Registry;
 use mio::net::UdpSocket;
+use mio::{Interest, Registry};
 use rgroups_core::node::RawEvent;
 use rgroups_core::stack::net::without_scope;
 use std::io::ErrorKind;
@@ -77,7 +72,7 @@ impl MpingSocket {
                 counters.bytes_sent += n as u64;
             }
             Err(e) => {
-                tracing::debug!(error = %e, to = %self.group, "discovery request not sent");
+                log!(debug, _; "discovery request not sent (to {}): {e}", self.group);
                 counters.datagrams_dropped += 1;
             }
         }
@@ -102,7 +97,7 @@ impl MpingSocket {
             Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
             Err(e) => {
-                tracing::debug!(error = %e, "receive failed");
+                log!(debug, _; "receive failed: {e}");
                 counters.errors += 1;
             }
         }

@@ -3,44 +3,24 @@
 //! Connections never wait for each other: each has a queue of its own, and reading takes turns.
 //! Accepting goes on whatever one call returned; out of descriptors, it pauses for a moment.
 
-use super::BindFailure;
-use super::External;
-use super::FIRST_STREAM;
-use super::MonitorPlan;
-use super::NetCounters;
 use super::bind::Place;
 use super::faults::Faults;
-use super::tcp_conn::Conn;
-use super::tcp_conn::Phase;
-use super::tcp_conn::READ_CHUNK;
-use super::tcp_conn::Read;
-use bytes::Bytes;
-use bytes::BytesMut;
-use mio::Interest;
-use mio::Registry;
-use mio::Token;
+use super::tcp_conn::{Conn, Phase, READ_CHUNK, Read};
+use super::{BindFailure, External, FIRST_STREAM, NetCounters};
+use crate::log::log;
+use bytes::{Bytes, BytesMut};
 use mio::event::Event;
-use mio::net::TcpListener;
-use mio::net::TcpStream;
-use rgroups_core::node::Closing;
-use rgroups_core::node::Port;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use mio::net::{TcpListener, TcpStream};
+use mio::{Interest, Registry, Token};
+use rgroups_core::node::{Closing, Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
-use socket2::Domain;
-use socket2::Protocol;
-use socket2::SockRef;
-use socket2::Socket;
-use socket2::Type;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
-use std::collections::VecDeque;
+use rgroups_core::wire::ProtId;
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::io;
 use std::io::ErrorKind;
-use std::io::{self};
 use std::net::SocketAddr;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const BACKLOG: i32 = 128;
 /// Connections that may be open at once; more are closed as they come.
@@ -158,18 +138,24 @@ impl Streams {
         self.listen(Port::Transport, ports).map_err(|e| BindFailure::new(what, e))
     }
 
-    /// Listens for FD_SOCK2, beside a transport at this port.
-    pub(crate) fn listen_monitor(
+    /// Binds the listeners of the layers relative to the transport's `port`: all of them, or none.
+    pub(crate) fn listen_layers(
         &mut self,
         place: Place,
         port: u16,
-        plan: MonitorPlan,
+        layers: &[(ProtId, rgroups_core::stack::net::Listener)],
     ) -> Result<(), BindFailure> {
-        let first = port.saturating_add(plan.offset);
-        let ports = first..=first.saturating_add(plan.port_range);
-        let what = format!("tcp {} (FD_SOCK2)", place.at(first));
-        let at = ports.map(|p| place.at(p));
-        self.listen(Port::Monitor, at).map_err(|e| BindFailure::new(what, e))?;
+        let (listeners, next_token) = (self.listeners.len(), self.next_token);
+        for (owner, plan) in layers {
+            let first = port.saturating_add(plan.offset);
+            let candidates = (first..=first.saturating_add(plan.port_range)).map(|p| place.at(p));
+            if let Err(e) = self.listen(Port::Layer(*owner), candidates) {
+                self.listeners.truncate(listeners);
+                self.next_token = next_token;
+                let name = owner.name().unwrap_or("custom protocol");
+                return Err(BindFailure::new(format!("tcp {} ({name})", place.at(first)), e));
+            }
+        }
         Ok(())
     }
 
@@ -194,9 +180,12 @@ impl Streams {
         Err(why)
     }
 
-    /// Where FD_SOCK2 listens.
-    pub(crate) fn monitor_address(&self) -> Option<SocketAddr> {
-        self.listeners.iter().find(|l| l.port == Port::Monitor).map(|l| l.at)
+    pub(crate) fn layer_addresses(&self) -> Vec<(ProtId, SocketAddr)> {
+        let of_layer = |l: &Listener| match l.port {
+            Port::Layer(owner) => Some((owner, l.at)),
+            Port::Transport => None,
+        };
+        self.listeners.iter().filter_map(of_layer).collect()
     }
 
     fn new_token(&mut self) -> usize {
@@ -320,7 +309,7 @@ impl Streams {
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
                     Err(e) if e.kind() == ErrorKind::ConnectionAborted => counters.errors += 1,
                     Err(e) => {
-                        tracing::debug!(error = %e, "accept failed");
+                        log!(debug, _; "accept failed: {e}");
                         counters.errors += 1;
                         self.accept_again = Some(now + ACCEPT_PAUSE);
                         break;
@@ -397,7 +386,7 @@ impl Streams {
     }
 
     fn connect_failed(&mut self, conn: ConnId, to: SocketAddr, e: &io::Error) {
-        tracing::debug!(error = %e, %to, "connect failed");
+        log!(debug, _; "connect failed (to {}): {e}", to);
         let refused = e.kind() == ErrorKind::ConnectionRefused;
         self.tell(RawEvent::ConnectFailed { conn, refused });
     }

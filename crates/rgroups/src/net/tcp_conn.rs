@@ -1,18 +1,13 @@
 //! One stream connection: its phase, its queue of bytes to write, its reads.
 
 use super::mmsg;
-use bytes::Buf;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, Bytes, BytesMut};
 use mio::net::TcpStream;
 use rgroups_core::node::Port;
 use std::collections::VecDeque;
-use std::io::ErrorKind;
-use std::io::IoSlice;
-use std::io::Write;
-use std::io::{self};
-use std::net::Shutdown;
-use std::net::SocketAddr;
+use std::io;
+use std::io::{ErrorKind, IoSlice, Write};
+use std::net::{Shutdown, SocketAddr};
 use std::time::Instant;
 
 /// Slices per `writev`.

@@ -2,15 +2,12 @@ use super::tcp::ListenPlan;
 use super::udp::UdpPlan;
 use super::*;
 use bytes::Bytes;
-use rgroups_core::node::Closing;
-use rgroups_core::node::Port;
+use rgroups_core::node::{Closing, Port};
 use rgroups_core::stack::net::ConnId;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const LOOPBACK: Place = Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), scope: 0 };
-const MONITOR: MonitorPlan = MonitorPlan { offset: 100, port_range: 3 };
+const MONITOR: Listener = Listener { offset: 100, port_range: 3 };
 
 fn udp(group: Option<SocketAddr>) -> Net {
     let plan = UdpPlan {
@@ -24,7 +21,7 @@ fn udp(group: Option<SocketAddr>) -> Net {
         mcast_recv_buf: 1 << 20,
         external: External::default(),
     };
-    bind(Endpoint::Udp(plan))
+    bind(TransportPlan::Udp(plan))
 }
 
 fn tcp() -> Net {
@@ -37,18 +34,23 @@ fn tcp() -> Net {
         nodelay: true,
         external: External::default(),
     };
-    bind(Endpoint::Tcp(plan))
+    bind(TransportPlan::Tcp(plan))
 }
 
 fn hub(name: &str) -> Net {
-    Net::bind(&plan(Endpoint::Hub(name.into()), None)).expect("a place")
+    Net::bind(&plan(TransportPlan::Hub(name.into()), None)).expect("a place")
 }
 
-fn plan(endpoint: Endpoint, monitor: Option<MonitorPlan>) -> NetPlan {
-    NetPlan { endpoint, monitor, beacon: None, connect_timeout: Duration::from_millis(300) }
+fn plan(endpoint: TransportPlan, monitor: Option<Listener>) -> NetPlan {
+    NetPlan {
+        endpoint,
+        listeners: monitor.map(|m| (ProtId::FD_SOCK2, m)).into_iter().collect(),
+        beacon: None,
+        connect_timeout: Duration::from_millis(300),
+    }
 }
 
-fn bind(endpoint: Endpoint) -> Net {
+fn bind(endpoint: TransportPlan) -> Net {
     Net::bind(&plan(endpoint, Some(MONITOR))).expect("loopback can be bound")
 }
 
@@ -70,7 +72,7 @@ fn run(a: &mut Net, b: &mut Net, mut done: impl FnMut(&[RawEvent], &[RawEvent]) 
 }
 
 fn datagram(to: Cast, bytes: impl Into<Bytes>) -> RawOp {
-    RawOp::Datagram { to, bytes: bytes.into() }
+    RawOp::datagram(to, bytes.into())
 }
 
 fn data(events: &[RawEvent]) -> Vec<Bytes> {
@@ -217,8 +219,8 @@ fn a_stream_carries_more_than_the_kernel_buffers() {
 fn an_orderly_close_writes_the_queue_first() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
-    let to = b.bound().monitor.expect("listens");
-    a.apply(RawOp::Connect { conn, port: Port::Monitor, to });
+    let to = b.bound().listeners[0].1;
+    a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
     assert!(run(&mut a, &mut b, |of_a, _| of_a.contains(&RawEvent::Connected { conn })));
     a.apply(RawOp::Write { conn, bytes: Bytes::from(vec![1; 3_000_000]) });
     a.apply(RawOp::Close { conn, how: Closing::Orderly });
@@ -237,8 +239,8 @@ fn an_orderly_close_writes_the_queue_first() {
 fn a_connection_that_the_peer_has_announced_to_close_ends_after_the_peer() {
     let (mut a, mut b) = (tcp(), tcp());
     let conn = ConnId(7);
-    let to = b.bound().monitor.expect("listens");
-    a.apply(RawOp::Connect { conn, port: Port::Monitor, to });
+    let to = b.bound().listeners[0].1;
+    a.apply(RawOp::Connect { conn, port: Port::MONITOR, to });
     a.apply(RawOp::Write { conn, bytes: Bytes::from_static(b"the end comes") });
     let mut theirs = None;
     assert!(run(&mut a, &mut b, |of_a, of_b| {
@@ -277,8 +279,8 @@ fn a_port_where_nobody_listens_refuses() {
 fn a_call_to_a_blocked_peer_fails_without_being_refused() {
     let (mut a, mut b) = (tcp(), tcp());
     a.set_faults(Faults::new([b.bound().transport]));
-    let to = b.bound().monitor.expect("listens");
-    a.apply(RawOp::Connect { conn: ConnId(1), port: Port::Monitor, to });
+    let to = b.bound().listeners[0].1;
+    a.apply(RawOp::Connect { conn: ConnId(1), port: Port::MONITOR, to });
     let failed = RawEvent::ConnectFailed { conn: ConnId(1), refused: false };
     assert!(run(&mut a, &mut b, |of_a, of_b| of_b.is_empty() && of_a.contains(&failed)));
 }
@@ -312,7 +314,7 @@ fn a_taken_port_leads_to_the_next_of_the_range() {
             nodelay: true,
             external: External::default(),
         };
-        Net::bind(&plan(Endpoint::Tcp(listen), None))
+        Net::bind(&plan(TransportPlan::Tcp(listen), None))
     };
     let e = at(0).expect_err("the port is taken");
     assert!(e.what.contains(&port.to_string()));
@@ -334,5 +336,5 @@ fn a_closed_network_has_no_socket_left() {
         nodelay: true,
         external: External::default(),
     };
-    assert!(Net::bind(&plan(Endpoint::Tcp(listen), None)).is_ok());
+    assert!(Net::bind(&plan(TransportPlan::Tcp(listen), None)).is_ok());
 }

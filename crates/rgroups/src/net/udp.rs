@@ -5,34 +5,20 @@
 //! dropped and counted: datagrams may be lost, the protocols above repair that. No error ends
 //! reading or writing.
 
-use super::BindFailure;
-use super::External;
-use super::NetCounters;
-use super::UDP_MULTICAST;
-use super::UDP_UNICAST;
 use super::bind::Place;
 use super::faults::Faults;
-use super::mmsg::BATCH;
-use super::mmsg::Received;
-use super::mmsg::Slots;
-use super::mmsg::{self};
+use super::mmsg::{BATCH, Received, Slots};
+use super::{BindFailure, External, NetCounters, UDP_MULTICAST, UDP_UNICAST, mmsg};
+use crate::log::log;
 use bytes::Bytes;
-use mio::Interest;
-use mio::Registry;
 use mio::net::UdpSocket;
-use rgroups_core::node::Cast;
-use rgroups_core::node::RawEvent;
+use mio::{Interest, Registry};
+use rgroups_core::node::{Cast, RawEvent};
 use rgroups_core::stack::net::without_scope;
-use socket2::Domain;
-use socket2::Protocol;
-use socket2::Socket;
-use socket2::Type;
+use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
 use std::io::ErrorKind;
-use std::io::{self};
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// System calls per socket and turn: what bounds the input of a turn.
 const RECEIVES_PER_TURN: usize = 4;
@@ -196,11 +182,11 @@ impl Udp {
                 Err(e) if e.kind() == ErrorKind::ConnectionRefused && !retried => retried = true,
                 // The device cannot, or its packets are smaller than that.
                 Err(e) if self.unicast.joins && mmsg::joinable(&self.queue[done..]) > 1 => {
-                    tracing::debug!(error = %e, "datagrams leave one by one from now on");
+                    log!(debug, _; "datagrams leave one by one from now on: {e}");
                     self.unicast.joins = false;
                 }
                 Err(e) => {
-                    tracing::debug!(error = %e, to = %self.queue[done].0, "datagram not sent");
+                    log!(debug, _; "datagram not sent (to {}): {e}", self.queue[done].0);
                     counters.errors += 1;
                     counters.datagrams_dropped += 1;
                     done += 1;
@@ -269,7 +255,7 @@ impl Half {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => {
-                    tracing::debug!(error = %e, "receive failed");
+                    log!(debug, _; "receive failed: {e}");
                     counters.errors += 1;
                 }
             }

@@ -2,22 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::cluster;
-use common::config;
-use common::next;
-use common::numbered;
-use rgroups::AckOptions;
-use rgroups::Channel;
-use rgroups::CloseError;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::ObjectValue;
-use rgroups::SendError;
-use rgroups::block_on;
+use common::{Kind, Member, cluster, config, next, numbered};
+use rgroups::{
+    AckOptions, Channel, CloseError, Config, Event, Flags, Message, ObjectValue, SendError,
+    block_on,
+};
 use std::time::Duration;
 
 /// How many messages come before the view in which it is alone.

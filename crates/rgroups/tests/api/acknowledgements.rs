@@ -2,27 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::await_view;
-use common::cluster;
-use common::config;
-use common::join;
-use common::message;
-use common::numbered;
-use rgroups::AckOptions;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::Receiver;
-use rgroups::SendError;
-use rgroups::SyncOutcome;
-use rgroups::block_on;
+use common::{Kind, Member, PATIENCE, await_view, cluster, config, join, message, numbered};
+use rgroups::{
+    AckOptions, Address, Channel, Config, Event, Events, Flags, Message, Receiver, SendError,
+    SyncOutcome, block_on,
+};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;

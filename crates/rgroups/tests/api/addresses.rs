@@ -2,27 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::await_view;
-use common::cluster;
-use common::config;
-use common::message;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::ConnectError;
-use rgroups::Diagnose;
-use rgroups::Message;
-use rgroups::block_on;
-use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::plan::StackPlan;
-use rgroups::core::protocols::discovery::TcpPingConfig;
-use rgroups::interfaces;
-use std::net::IpAddr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use common::{Kind, Member, await_view, cluster, config, message};
+use rgroups::{Channel, Config, ConnectError, Diagnose, Message, block_on, interfaces};
+use rgroups_core::plan::StackPlan;
+use rgroups_core::protocols::discovery::TcpPingConfig;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 /// Whether this machine has an IPv6 loopback address; says so if it has none.
 fn has_ipv6() -> bool {
@@ -81,8 +65,8 @@ fn members_of_udp_without_multicast_meet_over_the_loopback_of_ipv6() {
     let first = free.expect("a free port");
     let mut protocols = StackPlan::udp().protocols;
     for p in &mut protocols {
-        if let ProtocolConfig::Ping(_) = p {
-            let initial_hosts = [first].into();
+        if p.name() == "PING" {
+            let initial_hosts = [first.into()].into();
             *p = TcpPingConfig { initial_hosts, ..TcpPingConfig::default() }.into();
         }
     }
@@ -117,7 +101,7 @@ fn members_of_tcp_meet_over_ipv6() {
     let free = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).and_then(|l| l.local_addr());
     let first: SocketAddr = free.expect("a free port");
     // The initial host says that loopback means that of IPv6.
-    let config = Config::tcp([first])
+    let config = Config::tcp([first.into()])
         .set("TCP", "bind_addr", "LOOPBACK")
         .and_then(|c| c.set("TCP", "bind_port", &first.port().to_string()))
         .expect("valid");
@@ -142,7 +126,9 @@ fn a_group_does_not_mix_versions_of_ip() {
     let hosts: Vec<SocketAddr> =
         ["[::1]:7800", "127.0.0.1:7800"].iter().filter_map(|h| h.parse().ok()).collect();
     for (rule, stranger) in [("127.0.0.1", "::1"), ("::1", "127.0.0.1")] {
-        let c = Config::tcp(hosts.clone()).set("TCP", "bind_addr", rule).expect("an address");
+        let c = Config::tcp(hosts.iter().copied().map(Into::into))
+            .set("TCP", "bind_addr", rule)
+            .expect("an address");
         let text = refused(c);
         assert!(text.contains(&format!("TCPPING.initial_hosts={stranger}")), "{text}");
     }

@@ -2,35 +2,16 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::await_view;
-use common::cluster;
-use common::config;
-use common::join;
-use common::message;
-use common::next;
-use common::numbered;
-use common::numbers;
-use rgroups::AckOptions;
-use rgroups::Event;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::SendError;
-use rgroups::SyncEnd;
-use rgroups::TrySendError;
-use rgroups::block_on;
+use common::{
+    Kind, Member, PATIENCE, await_view, cluster, config, join, message, next, numbered, numbers,
+};
+use rgroups::{AckOptions, Event, Flags, Message, SendError, SyncEnd, TrySendError, block_on};
 use std::future::Future;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc;
-use std::task::Context;
-use std::task::Waker;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Waker};
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 fn three_members_hear_each_other_in_order(kind: Kind) {
     let mut members = cluster(&config(kind), 3);

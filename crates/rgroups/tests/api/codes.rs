@@ -4,8 +4,7 @@
 use rgroups::codes::ALL;
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -64,7 +63,7 @@ fn every_code_in_the_sources_is_in_the_table() {
 
 #[test]
 fn the_page_is_the_table() {
-    let file = root().join("docs/ERRORS.md");
+    let file = root().join("docs/reference/errors.md");
     if std::env::var_os("RGROUPS_REWRITE").is_some() {
         std::fs::write(&file, page()).expect("written");
     }

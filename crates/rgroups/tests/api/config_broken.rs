@@ -1,8 +1,7 @@
 //! Files with one fault each: what is said about it names the place and the fix. With
 //! RGROUPS_REWRITE the expectations are written anew.
 
-use rgroups::ConfigError;
-use rgroups::ConfigLoader;
+use rgroups::{ConfigError, ConfigLoader};
 use std::fs;
 use std::path::PathBuf;
 

@@ -1,11 +1,7 @@
 //! Configurations from files: what they mean.
 
-use rgroups::Config;
-use rgroups::ConfigError;
-use rgroups::ConfigLoader;
-use rgroups::Setting;
-use rgroups::Severity;
-use rgroups::core::plan::StackPlan;
+use rgroups::{Config, ConfigError, ConfigLoader, Setting, Severity};
+use rgroups_core::plan::StackPlan;
 
 fn loader() -> ConfigLoader {
     ConfigLoader::new().without_environment()
@@ -44,7 +40,7 @@ fn the_built_in_files_are_the_presets() {
     let new = |plan| Config::from_plan(plan);
     let presets = [
         ("udp", Config::udp()),
-        ("tcp", Config::tcp([host])),
+        ("tcp", Config::tcp([host.into()])),
         ("udp-new", new(StackPlan::udp_new())),
         ("tcp-new", new(StackPlan::tcp_new([host]))),
     ];
@@ -270,7 +266,7 @@ fn every_attribute_of_jgroups_is_read_or_known_to_be_without_meaning() {
     let common = rows.iter().find(|(p, _)| *p == "*").expect("is there").1;
     let mut unknown = Vec::new();
     for (protocol, own) in rows {
-        let known = rgroups::core::plan::ProtocolConfig::named(protocol).is_some();
+        let known = rgroups::protocol::Registry::default().get(protocol).is_some();
         if protocol == "*" || !known {
             continue;
         }
@@ -291,7 +287,7 @@ fn every_attribute_of_jgroups_is_read_or_known_to_be_without_meaning() {
 
 /// The first block of that language in the documentation.
 fn documented(language: &str) -> &'static str {
-    let page = include_str!("../../../../docs/configuration.md");
+    let page = include_str!("../../../../docs/guide/configuration.md");
     let block = page.split_once(&format!("```{language}\n")).expect("it is there").1;
     block.split_once("```").expect("it ends").0
 }

@@ -2,15 +2,10 @@
 //! RGROUPS_JGROUPS_CP (folders and jars); without it this is skipped. With RGROUPS_WRITE_TABLE=1 the
 //! table in docs/interop is written.
 
-use rgroups::ConfigError;
-use rgroups::ConfigLoader;
-use rgroups::ConfigReport;
-use rgroups::Diagnostic;
-use rgroups::Severity;
+use rgroups::{ConfigError, ConfigLoader, ConfigReport, Diagnostic, Severity};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What became of a file.

@@ -2,13 +2,8 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::cluster;
-use common::config;
-use rgroups::CounterError;
-use rgroups::Diagnose;
-use rgroups::block_on;
+use common::{Kind, Member, cluster, config};
+use rgroups::{CounterError, Diagnose, block_on};
 use std::thread;
 use std::time::Duration;
 

@@ -1,12 +1,8 @@
 //! Who leaves says so on its connections: one that breaks off without a word looks like a crash.
 
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::block_on;
-use std::io::Read;
-use std::io::Write;
-use std::net::TcpListener;
-use std::net::TcpStream;
+use rgroups::{Channel, Config, block_on};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 /// JGroups' length that announces the end of a connection.

@@ -2,21 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::cluster;
-use common::config;
-use common::join;
-use rgroups::Leader;
-use rgroups::Leaders;
-use rgroups::block_on;
+use common::{Kind, Member, PATIENCE, cluster, config, join};
+use rgroups::{Leader, Leaders, block_on};
 use std::pin::pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
-use std::time::Duration;
-use std::time::Instant;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 /// The next change, which must come.
 fn next(leaders: &mut Leaders) -> Option<Leader> {

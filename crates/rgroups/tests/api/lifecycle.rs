@@ -2,35 +2,14 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::await_view;
-use common::cluster;
-use common::config;
-use common::join;
-use common::message;
-use common::next;
-use common::numbered;
-use rgroups::AckOptions;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::ConnectError;
-use rgroups::Diagnose;
-use rgroups::Event;
-use rgroups::Failed;
-use rgroups::Message;
-use rgroups::Receiver;
-use rgroups::SyncEnd;
-use rgroups::View;
-use rgroups::block_on;
-use rgroups::blocking;
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::mpsc;
+use common::{Kind, Member, PATIENCE, await_view, cluster, config, join, message, next, numbered};
+use rgroups::{
+    AckOptions, Channel, Config, ConnectError, Diagnose, Event, Failed, Message, Receiver, SyncEnd,
+    View, block_on, blocking,
+};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Waits until `done`, in real time.
 fn eventually(what: &str, done: impl Fn() -> bool) {

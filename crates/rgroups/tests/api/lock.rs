@@ -2,20 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::cluster;
-use common::config;
-use rgroups::Diagnose;
-use rgroups::LockError;
-use rgroups::LockLoss;
-use rgroups::LockStatus;
-use rgroups::block_on;
+use common::{Kind, Member, PATIENCE, cluster, config};
+use rgroups::{Diagnose, LockError, LockLoss, LockStatus, block_on};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::thread;
 use std::time::Duration;

@@ -3,26 +3,13 @@
 
 use crate::common;
 
-use common::Kind;
-use common::PATIENCE;
-use common::config;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Diagnose;
-use rgroups::ObjectValue;
-use rgroups::block_on;
-use rgroups::map::Changes;
-use rgroups::map::Item;
-use rgroups::map::LostEntry;
-use rgroups::map::Map;
-use rgroups::map::MapError;
-use rgroups::map::MapEvent;
-use rgroups::map::ValueMap;
+use common::{Kind, PATIENCE, config};
+use rgroups::map::{Changes, Item, LostEntry, Map, MapError, MapEvent, ValueMap};
+use rgroups::{Channel, Config, Diagnose, ObjectValue, block_on};
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 fn ordered(kind: Kind) -> Config {
     config(kind).with_total_order().expect("it fits there")
@@ -300,4 +287,31 @@ fn a_map_that_is_closed_changes_no_more() {
     assert_eq!(block_on(maps[1].put("k".into(), 1)).expect("done"), None);
     drop(maps);
     assert!(told.recv_timeout(PATIENCE).is_err(), "no events, and an end");
+}
+
+#[test]
+fn two_maps_and_a_dispatcher_share_a_channel() {
+    use rgroups::rpc::{CallOptions, Dispatcher};
+
+    let config = ordered(Kind::Udp);
+    let maps = group(&config, 2);
+    let users = maps[0].named::<u32, String>("users");
+    let events = watch(maps[1].named::<u32, String>("users").changes());
+    let _server = Dispatcher::builder(maps[1].channel())
+        .handle("double", |_, n: u32| async move { Ok(2 * n) })
+        .build();
+    block_on(maps[0].put("visits".into(), 1)).expect("applied");
+    block_on(maps[0].named::<u32, u32>("ages").put(7, 30)).expect("applied");
+    block_on(users.put(7, "ada".into())).expect("applied");
+    let set = MapEvent::Set { key: 7, value: "ada".to_owned(), before: None };
+    assert_eq!(events.recv_timeout(PATIENCE), Ok(set), "only the events of this map");
+
+    let (client, to) = (Dispatcher::builder(users.channel()).build(), maps[1].channel().address());
+    assert_eq!(block_on(client.call(to, "double", 21_u32, CallOptions::default())), Ok(42_u32));
+
+    block_on(maps[1].clear()).expect("applied");
+    block_on(maps[1].named::<u32, u32>("ages").clear()).expect("applied");
+    let joiner = open::<String, u64>(&config, "C");
+    assert!(joiner.is_empty() && joiner.named::<u32, u32>("ages").is_empty());
+    assert_eq!(joiner.named("users").entries().expect("typed"), [(7_u32, "ada".to_owned())]);
 }

@@ -2,23 +2,9 @@
 
 use crate::common;
 
-use common::Kind;
-use common::cluster;
-use common::config;
-use common::message;
-use rgroups::Config;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::ObjectValue;
-use rgroups::Payload;
-use rgroups::SendError;
-use rgroups::TrySendError;
-use rgroups::block_on;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::RpcError;
-use rgroups::rpc::ValueCall;
+use common::{Kind, cluster, config, message};
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, RpcError, ValueCall};
+use rgroups::{Config, Flags, Message, ObjectValue, Payload, SendError, TrySendError, block_on};
 
 /// A message that is numbered and then fits no datagram would hold up all that follow, for ever.
 #[test]
@@ -158,7 +144,7 @@ fn arguments_and_results_that_cannot_travel_fail_their_call_alone() {
     };
     for (argument, why) in [
         ("é".repeat(40_000), "80000 bytes"),
-        ("é".repeat(20_000), "the result is a text"),
+        ("é".repeat(20_000), "the result is a string"),
         ("e".repeat(40_000), "the result is over the limit"),
         ("e".repeat(80_000), "over the limit"),
     ] {

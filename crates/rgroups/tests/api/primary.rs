@@ -2,22 +2,10 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::config;
-use common::join;
-use common::next;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::PrimaryStatus;
-use rgroups::SendError;
-use rgroups::TrySendError;
-use rgroups::block_on;
+use common::{Kind, Member, PATIENCE, config, join, next};
+use rgroups::{Config, Event, Message, PrimaryStatus, SendError, TrySendError, block_on};
 use std::net::SocketAddr;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 fn with_primary(minority: &str) -> Config {
     config(Kind::Tcp)

@@ -3,37 +3,15 @@
 
 use crate::common;
 
-use common::Kind;
-use common::Member;
-use common::PATIENCE;
-use common::await_view;
-use common::cluster;
-use common::config;
-use common::message;
-use rgroups::Flags;
-use rgroups::Message;
-use rgroups::ObjectValue;
-use rgroups::SendError;
-use rgroups::block_on;
-use rgroups::rpc::CallOptions;
-use rgroups::rpc::Caller;
-use rgroups::rpc::Dispatcher;
-use rgroups::rpc::Filter;
-use rgroups::rpc::RpcError;
-use rgroups::rpc::ValueCall;
-use rgroups::rpc::Wait;
-use std::future::Future;
-use std::future::poll_fn;
+use common::{Kind, Member, PATIENCE, await_view, cluster, config, message};
+use rgroups::rpc::{CallOptions, Caller, Dispatcher, Filter, RpcError, ValueCall, Wait};
+use rgroups::{Flags, Message, ObjectValue, SendError, block_on};
+use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 fn members(n: usize) -> Vec<Member> {
     cluster(&config(Kind::InProcess), n)
@@ -68,7 +46,7 @@ fn gauge(m: &Member, name: &str, good: impl Fn(u64) -> bool) -> u64 {
     let end = Instant::now() + PATIENCE;
     loop {
         let inspected = block_on(m.ch.inspect()).expect("it runs");
-        let found = inspected.counters.iter().find(|(l, n, _)| l == "ADMISSION" && n == name);
+        let found = inspected.counters.iter().find(|(l, n, _)| l == "RPC" && n == name);
         let value = found.expect("the gauge exists").2;
         if good(value) || Instant::now() > end {
             return value;

@@ -3,23 +3,11 @@
 use crate::common;
 
 use bytes::Bytes;
-use common::Kind;
-use common::Member;
-use common::cluster;
-use common::config;
-use common::join;
-use common::message;
-use common::next;
-use rgroups::AckOptions;
-use rgroups::Channel;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::Receiver;
-use rgroups::StateError;
-use rgroups::StateResponder;
-use rgroups::SyncLevel;
-use rgroups::block_on;
-use rgroups::blocking;
+use common::{Kind, Member, cluster, config, join, message, next};
+use rgroups::{
+    AckOptions, Channel, Event, Message, Receiver, StateError, StateResponder, SyncLevel, block_on,
+    blocking,
+};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;

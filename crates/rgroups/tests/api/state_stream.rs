@@ -3,23 +3,11 @@
 use crate::common;
 
 use bytes::Bytes;
-use common::Kind;
-use common::Member;
-use common::cluster;
-use common::config;
-use common::join;
-use common::next;
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Diagnose;
-use rgroups::Event;
-use rgroups::Message;
-use rgroups::StateError;
-use rgroups::StatePart;
-use rgroups::StateReader;
-use rgroups::StateWriter;
-use rgroups::block_on;
+use common::{Kind, Member, cluster, config, join, next};
+use rgroups::{
+    Address, Channel, Config, Diagnose, Event, Message, StateError, StatePart, StateReader,
+    StateWriter, block_on,
+};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;

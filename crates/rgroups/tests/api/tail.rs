@@ -2,23 +2,11 @@
 
 use crate::common;
 
-use common::Kind;
-use common::PATIENCE;
-use common::await_view;
-use common::config;
-use common::join;
-use common::next;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Pump;
-use rgroups::View;
+use common::{Kind, PATIENCE, await_view, config, join, next};
+use rgroups::{Channel, Config, Event, Events, Pump, View};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 fn pumped(config: &Config, name: &str) -> (Pump, Events) {
     let builder = Channel::builder(config.clone()).name(name);

@@ -2,11 +2,7 @@
 
 use crate::common;
 
-use common::Kind;
-use common::PATIENCE;
-use common::config;
-use common::join;
-use common::next;
+use common::{Kind, PATIENCE, config, join, next};
 use rgroups::Event;
 
 #[test]

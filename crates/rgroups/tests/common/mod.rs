@@ -2,20 +2,10 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
-use rgroups::Address;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::Events;
-use rgroups::Message;
-use rgroups::View;
-use rgroups::block_on;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups::{Address, Channel, Config, Event, Events, Message, View, block_on};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -48,7 +38,7 @@ pub(crate) fn config(kind: Kind) -> Config {
         Kind::Tcp => {
             let free = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr());
             let first: SocketAddr = free.expect("a free port");
-            Config::tcp([first])
+            Config::tcp([first.into()])
                 .set("TCP", "bind_addr", "127.0.0.1")
                 .and_then(|c| c.set("TCP", "bind_port", &first.port().to_string()))
                 .and_then(|c| c.set("TCPPING", "port_range", "3"))

@@ -1,24 +1,12 @@
 //! What the run loop costs by itself: stacks of layers that do nothing (decision 047).
 
-use super::CLUSTER;
-use super::SRC;
-use super::measured;
-use rgroups_core::Batch;
-use rgroups_core::Command;
-use rgroups_core::Cx;
-use rgroups_core::Flow;
-use rgroups_core::Interests;
-use rgroups_core::Message;
-use rgroups_core::OpId;
-use rgroups_core::Protocol;
-use rgroups_core::Spec;
-use rgroups_core::Time;
-use rgroups_core::Traffic;
+use super::{CLUSTER, SRC, measured};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::Env;
-use rgroups_core::stack::Stack;
-use std::time::Duration;
-use std::time::Instant;
+use rgroups_core::stack::{Env, Stack};
+use rgroups_core::{
+    Batch, Command, Cx, Flow, Interests, Message, OpId, Protocol, Spec, Time, Traffic,
+};
+use std::time::{Duration, Instant};
 
 /// Messages down, or batches up.
 const TIMES: u64 = 1000;

@@ -11,26 +11,17 @@
 mod cluster;
 mod dispatch;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use cluster::Cluster;
-use rgroups_core::wire::Address;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::Frame;
-use rgroups_core::wire::FrameWriter;
-use rgroups_core::wire::Header;
-use rgroups_core::wire::Message;
-use rgroups_core::wire::ProtId;
-use rgroups_core::wire::RunStart;
-use rgroups_core::wire::Uuid;
+use rgroups::protocol::{Interests, Protocol, ProtocolConfig, Spec, StackPlan, Traffic};
 use rgroups_core::wire::header::NakAckHeader;
+use rgroups_core::wire::{
+    Address, Body, Context, Flags, Frame, FrameWriter, Header, Message, ProtId, RunStart, Uuid,
+};
 use std::collections::BTreeMap;
 use std::hint::black_box;
-use std::path::Path;
-use std::path::PathBuf;
-use std::process::Command;
-use std::process::ExitCode;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 /// A count may be so much larger than the recorded one.
@@ -42,12 +33,13 @@ const CLUSTER: Bytes = Bytes::from_static(b"steady");
 /// was done.
 type Load = (&'static str, fn() -> u64);
 
-const LOADS: [Load; 15] = [
+const LOADS: [Load; 16] = [
     ("a message of 64 bytes: written in a packet that is a row", write_run),
     ("a message of 64 bytes: read from a packet that is a row", read_run),
     ("a message of 64 bytes: written in a packet that is no row", write_list),
     ("a message of 64 bytes: read from a packet that is no row", read_list),
-    ("a delivery of 64 bytes: four members, all layers, in rows", || steady(64, 500, false)),
+    (IN_RUNS, || steady(64, 500, false)),
+    (WITH_NO_OP, with_no_op_layer),
     ("a delivery of 1000 bytes: four members, all layers, in rows", || steady(1000, 200, false)),
     ("a delivery of 64 bytes: four members, all layers, one by one", || steady(64, 500, true)),
     ("a delivery of 64 bytes: four members, one message in a turn", || steady(64, 1, false)),
@@ -66,6 +58,8 @@ const LOADS: [Load; 15] = [
     ("dispatch: a message up 16 layers that do nothing, in batches of 32", || dispatch::up().0),
 ];
 
+const IN_RUNS: &str = "a delivery of 64 bytes: four members, all layers, in rows";
+const WITH_NO_OP: &str = "a delivery of 64 bytes: as above, plus a layer that observes payloads";
 const WINDOWS: &str = "of a delivery one by one: windows, from insertion to purge";
 const CREDITS: &str = "of a delivery one by one: accounts of credit";
 
@@ -103,15 +97,15 @@ fn start() -> RunStart {
 fn write_run() -> u64 {
     let (start, payloads) = (start(), payloads());
     let mut packet = BytesMut::with_capacity(100_000);
-    measured(&mut || start.encode(black_box(&payloads), &mut packet));
+    measured(&mut || start.encode(Context::default(), black_box(&payloads), &mut packet));
     payloads.len() as u64
 }
 
 fn read_run() -> u64 {
     let mut packet = BytesMut::new();
-    start().encode(&payloads(), &mut packet);
+    start().encode(Context::default(), &payloads(), &mut packet);
     let packet = packet.freeze();
-    measured(&mut || assert!(RunStart::decode(black_box(&packet)).is_some()));
+    measured(&mut || assert!(RunStart::decode(Context::default(), black_box(&packet)).is_some()));
     payloads().len() as u64
 }
 
@@ -148,6 +142,23 @@ fn steady(size: usize, messages: usize, apart: bool) -> u64 {
     let mut cluster = Cluster::formed(4, false);
     cluster.apart = apart;
     flow(cluster, size, messages)
+}
+
+/// A custom layer that sees every payload and does nothing.
+#[derive(Debug)]
+struct NoOp;
+
+impl Protocol for NoOp {
+    fn spec(&self) -> Spec {
+        let interests = Interests { payloads: Traffic::Both, ..Interests::default() };
+        Spec { interests, ..Spec::new("NO_OP") }
+    }
+}
+
+fn with_no_op_layer() -> u64 {
+    let mut plan = StackPlan::in_process();
+    plan.protocols.push(ProtocolConfig::custom("NO_OP", || NoOp));
+    flow(Cluster::with_plan(4, &plan), 64, 500)
 }
 
 fn flow(mut cluster: Cluster, size: usize, messages: usize) -> u64 {
@@ -219,9 +230,12 @@ fn compare() -> Result<bool, String> {
     let before = recorded();
     let record = std::env::var_os("RGROUPS_RECORD").is_some();
     let (mut lines, mut good) = (String::new(), true);
+    let mut without_layer = None;
     for (name, _) in LOADS {
         let now = count(name)?;
-        let was = before.get(name).copied();
+        // The custom layer is compared with the same load without it, in this run.
+        let was = if name == WITH_NO_OP { without_layer } else { before.get(name).copied() };
+        without_layer = without_layer.or((name == IN_RUNS).then_some(now));
         let wrong = verdict(was, now).filter(|_| !record);
         good &= wrong.is_none();
         let was = was.map_or("-".to_owned(), |n| format!("{n:.0}"));

@@ -1,58 +1,60 @@
-//! What a channel does for a multicast that has credit: its `send` ends at once, before the stack has seen
-//! the message, and those that follow each other enter the stack as one row.
+//! Runs the [`SendWindows`] of a real channel for multicasts: a send that has credit completes before
+//! the stack has seen it, and consecutive admitted messages enter the stack as one run.
 
-use rgroups_core::Command;
-use rgroups_core::OpId;
-use rgroups_core::Time;
-use rgroups_core::node::Node;
-use rgroups_core::stack::app;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use rgroups_core::node::{Node, QueueId, SendWindows, send_cost};
+use rgroups_core::types::send;
+use rgroups_core::{Command, OpId, Time};
+use std::collections::{BTreeSet, VecDeque};
+use std::mem::take;
 
-/// What an empty message costs.
-const LEAST_COST: u64 = 128;
-
-/// What a channel knows of its multicasts.
+/// The sending side of a simulated channel.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// Those that wait for their answer. Nothing is admitted past them.
+    windows: SendWindows,
+    /// Multicasts that wait for their result.
     waiting: BTreeSet<OpId>,
+    /// How many of them have completed since the last turn.
+    completed: u32,
     closed: bool,
 }
 
 impl Admission {
-    /// Admits what the credit at the end of the last turn allows. The stack will not answer these calls.
+    /// Admits what the credit at the end of the last turn allows, and returns the ids of those
+    /// sends. The stack reports no result for them.
     pub(super) fn admit(&mut self, node: &Node, commands: &mut VecDeque<Command>) -> Vec<OpId> {
-        let (mut credit, mut admitted) = (credit(node), Vec::new());
+        const QUEUE: QueueId = QueueId::Multicast;
+        let update = node.window_update(None, node.most_room(None), take(&mut self.completed));
+        // Without flow control the simulated application keeps every send, to see its result.
+        let has_credit = update.capacity.is_some();
+        self.windows.update(update);
+        let (mut admitted, mut total) = (Vec::new(), 0);
         for command in commands {
             match command {
                 Command::Disconnect => self.closed = true,
                 Command::Send(send) if send.message.dest.is_none() => {
-                    let cost = (send.message.length() as u64).max(LEAST_COST);
-                    let free = !self.closed && self.waiting.is_empty();
-                    if free && is_plain(send) && cost <= credit {
-                        credit -= cost;
+                    let cost = send_cost(send.message.length());
+                    let eligible = has_credit && !self.closed && is_plain(send);
+                    if eligible && self.windows.admit(QUEUE, cost, false).is_ok() {
                         admitted.extend(send.op.take());
-                    } else {
-                        self.waiting.extend(send.op);
+                    } else if let Some(op) = send.op {
+                        self.windows.enqueue_waiting(QUEUE, cost);
+                        self.waiting.insert(op);
                     }
+                    total += cost;
                 }
                 _ => {}
             }
         }
+        self.windows.submitted(QUEUE, total);
         admitted
     }
 
     pub(super) fn answered(&mut self, op: OpId) {
-        self.waiting.remove(&op);
+        self.completed += u32::from(self.waiting.remove(&op));
     }
 }
 
-fn credit(node: &Node) -> u64 {
-    node.stack().group().view.as_ref().and(node.room(None)).map_or(0, |room| room.credit)
-}
-
-fn is_plain(send: &app::SendRequest) -> bool {
+fn is_plain(send: &send::SendRequest) -> bool {
     send.sync.is_none() && send.deadline.is_none() && !send.try_only
 }
 

@@ -1,28 +1,15 @@
 //! Applications that call each other. A request names its call and says what is to be done with it; a
 //! value that is answered names the call and who answers.
 
-use super::Cluster;
-use super::Happening;
+use super::{Cluster, Happening};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Given;
-use crate::history::MadeCall;
+use crate::history::{EventKind, Given, MadeCall};
 use bytes::Bytes;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::services::rpc::Call;
-use rgroups_core::services::rpc::CallAnswer;
-use rgroups_core::services::rpc::Failure;
-use rgroups_core::services::rpc::Invocation;
-use rgroups_core::services::rpc::Reply;
-use rgroups_core::services::rpc::Requested;
-use rgroups_core::services::rpc::Status;
-use rgroups_core::services::rpc::Wait;
+use rgroups_core::services::rpc::{
+    Call, CallAnswer, Failure, Invocation, Reply, Requested, Respond, Status, Wait,
+};
 use rgroups_core::wire::Flags;
+use rgroups_core::{Duration, OpId, OpResult, ServiceRequest, Time, Uuid};
 
 /// What an application does with a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -192,9 +179,9 @@ impl Cluster {
         let method = if errand == Errand::Unknown { "nothing" } else { "call" };
         let ask = Invocation::Bytes { method: method.into(), args: errand.write(op, call.size) };
         let flags = Flags::empty();
-        let command = Call { op, to, ask, wait, timeout: within, flags, filter: None };
+        let command = Call { to, ask, wait, flags, filter: None };
         if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
-            process.commands.push_back(Command::Call(command.into()));
+            process.commands.push_back(command.command(op, Some(within)));
             process.calls.insert(op);
         }
         self.wake(life, Duration::ZERO);
@@ -259,10 +246,9 @@ impl Cluster {
 
     /// A call of `life` ended; if it was made for another, that is answered now.
     pub(super) fn call_ended(&mut self, life: Incarnation, op: OpId, result: OpResult) {
-        let complete = match &result {
-            OpResult::Called(o) => o.rows.iter().all(|r| has_taken_effect(&r.status)),
-            _ => false,
-        };
+        let result = result.output::<Call>();
+        let complete =
+            result.as_ref().is_ok_and(|o| o.rows.iter().all(|r| has_taken_effect(&r.status)));
         self.record(Some(life), EventKind::CallEnded(op, result));
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
         process.calls.remove(&op);
@@ -283,7 +269,7 @@ impl Cluster {
             Given::NoSuchMethod => CallAnswer::NoSuchMethod,
         };
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
-        process.commands.push_back(Command::AnswerRequest { request, answer });
+        process.commands.push_back(Respond { request, answer }.detached());
         self.record(Some(life), EventKind::AnswersCall(of, by, given));
         let delay = self.settings.turn_delay;
         self.wake(life, delay);

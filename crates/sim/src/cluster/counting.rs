@@ -1,13 +1,10 @@
 //! Which messages the network did what to, while a run goes on.
 
-use super::Cluster;
-use super::OnTheWay;
+use super::{Cluster, OnTheWay};
 use crate::coverage::Fate;
 use crate::network::Host;
 use bytes::Bytes;
-use rgroups_core::Time;
-use rgroups_core::View;
-use rgroups_core::ViewId;
+use rgroups_core::{Time, View, ViewId};
 use std::sync::Arc;
 
 impl Cluster {

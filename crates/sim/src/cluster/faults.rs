@@ -1,35 +1,21 @@
 //! What can be done to a cluster: starting, leaving, killing, freezing, slowing, splitting.
 
 use super::Cluster;
-use super::maps::STATE_WITHIN;
-use super::maps::SharedMap;
-use super::member::Appetite;
-use super::member::Member;
-use super::member::Process;
+use super::maps::{STATE_WITHIN, SharedMap};
+use super::member::{Appetite, Member, Process};
 use super::state::Provision;
 use crate::addresses;
 use crate::agenda::Drift;
-use crate::connections::Exit;
-use crate::connections::Incarnation;
+use crate::connections::{Exit, Incarnation};
 use crate::history::EventKind;
-use crate::network::Host;
-use crate::network::Link;
+use crate::network::{Host, Link};
 use bytes::Bytes;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::node::Bound;
-use rgroups_core::node::Node;
-use rgroups_core::node::NodeEnv;
-use rgroups_core::node::Port;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use rgroups_core::node::{Node, NodeEnv, Port, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::services::map::Replicator;
 use rgroups_core::stack::net::ConnId;
 use rgroups_core::types::capabilities;
+use rgroups_core::{Command, Duration, Rng, Uuid, View};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,13 +92,11 @@ impl Cluster {
             Kin::Ours => capabilities::make(&mut self.rng, plan.capabilities()),
             Kin::Java => version_4(&mut self.rng),
         };
+        let bound = addresses::bound(addresses::transport(host), plan);
         let env = NodeEnv {
             local: id,
             name: life_name.as_str().into(),
-            bound: Bound {
-                transport: addresses::transport(host),
-                monitor: Some(addresses::monitor(host)),
-            },
+            bound: bound.clone(),
             seed: self.rng.next_u64(),
             tracing: true,
         };
@@ -130,12 +114,16 @@ impl Cluster {
         };
         let life = self.history.add_life(host, life_name, id);
         self.streams.listen(life, Port::Transport, addresses::transport(host));
-        self.streams.listen(life, Port::Monitor, addresses::monitor(host));
+        for (owner, at) in bound.listeners {
+            self.streams.listen(life, Port::Layer(owner), at);
+        }
         self.with_streams(|s, around| s.power_on(host, around));
         let mut process = Process::new(life, node);
+        process.providers.0 = plan.providers().collect();
         process.commands.push_back(Command::Connect { cluster: Bytes::from_static(CLUSTER) });
-        process.map =
-            self.settings.map.then(|| SharedMap::new(Replicator::new(id, &self.settings.plan)));
+        process.map = self.settings.map.then(|| {
+            SharedMap::new(Replicator::new(id, |name| self.settings.plan.find(name).is_some()))
+        });
         self.members[host.0].process = Some(process);
         self.record(Some(life), EventKind::Started);
         if self.settings.map {
@@ -315,7 +303,7 @@ impl Cluster {
             let bytes: Bytes = (0..length).map(|_| self.rng.next_u64() as u8).collect();
             // Far above the names that connections of the cluster get.
             let conn = ConnId(RawOp::ACCEPTED + (1 << 40) + u64::from(i));
-            let port = if i % 2 == 0 { Port::Transport } else { Port::Monitor };
+            let port = if i % 2 == 0 { Port::Transport } else { Port::MONITOR };
             let Some(p) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
             p.queue(RawEvent::Datagram { from, bytes: bytes.clone() });
             p.queue(RawEvent::Accepted { conn, port, from });

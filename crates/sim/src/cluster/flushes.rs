@@ -2,9 +2,7 @@
 
 use super::Cluster;
 use crate::history::EventKind;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
+use rgroups_core::{Command, Duration, OpId};
 use std::ops::Range;
 
 /// The operation ids of flushes.

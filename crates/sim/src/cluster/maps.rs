@@ -2,27 +2,12 @@
 
 use super::Cluster;
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::MapEnd;
-use crate::history::MapFact;
-use rgroups_core::AppEvent;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::Time;
-use rgroups_core::services::map::Change;
-use rgroups_core::services::map::Commit;
-use rgroups_core::services::map::Duty;
-use rgroups_core::services::map::Next;
-use rgroups_core::services::map::Replica;
-use rgroups_core::services::map::Replicator;
-use rgroups_core::services::map::Undone;
-use rgroups_core::services::rpc::Call;
-use rgroups_core::services::rpc::Invocation;
-use rgroups_core::services::rpc::Wait;
+use crate::history::{EventKind, MapEnd, MapFact};
+use rgroups_core::services::map::{Change, Commit, Duty, Next, Replica, Replicator, Undone};
+use rgroups_core::services::rpc::{Call, Invocation, Requested, Respond, Wait};
 use rgroups_core::stack::app::StateEnd;
 use rgroups_core::wire::Flags;
+use rgroups_core::{AppEvent, Command, Duration, OpId, OpResult, ServiceRequest, Time};
 use std::collections::BTreeMap;
 
 /// Calls of maps are told from everything else that an application asks by their numbers.
@@ -97,9 +82,12 @@ impl Cluster {
                 self.tell_map(life, |k| k.primary_status(*view, *primary_status))
             }
             AppEvent::Rejoining { .. } => self.tell_map(life, Replicator::excluded),
-            AppEvent::Requested(request) if matches!(request.ask, Invocation::Values(_)) => {
-                self.tell_map(life, |k| k.requested((**request).clone()));
-                return true;
+            AppEvent::Notice(notice) => {
+                let request = notice.body.get::<Requested>();
+                if let Some(request) = request.filter(|r| matches!(r.ask, Invocation::Values(_))) {
+                    self.tell_map(life, |k| k.requested(request.clone()));
+                    return true;
+                }
             }
             AppEvent::Resolved { op, result } if op.0 >= CALLS => {
                 self.map_call_ended(life, *op, result);
@@ -144,11 +132,11 @@ impl Cluster {
         {
             match duty {
                 Duty::Answer(request, answer) => {
-                    self.submit(life, Command::AnswerRequest { request, answer })
+                    self.submit(life, Respond { request, answer }.detached())
                 }
                 Duty::Call(call) => {
-                    let call = Call { op: map.next_call(), ..call };
-                    self.submit(life, Command::Call(call.into()));
+                    let command = call.command(map.next_call(), None);
+                    self.submit(life, command);
                 }
                 Duty::Fetch(from) => self.ask_for_state(life, Some(from), STATE_WITHIN),
                 Duty::Changed(_) | Duty::Merged(..) | Duty::Diverged(..) => {}
@@ -161,31 +149,21 @@ impl Cluster {
         let Some(map) = self.map_of(life) else { return };
         let (op, ask) = (map.next_call(), Invocation::Values(changing.commit.call()));
         map.changes.insert(op, changing);
-        let call = Call {
-            op,
-            to: None,
-            ask,
-            wait: Wait::All,
-            timeout,
-            flags: Flags::empty(),
-            filter: None,
-        };
-        self.submit(life, Command::Call(call.into()));
+        let call = Call { to: None, ask, wait: Wait::All, flags: Flags::empty(), filter: None };
+        self.submit(life, call.command(op, Some(timeout)));
     }
 
     fn map_call_ended(&mut self, life: Incarnation, op: OpId, result: &OpResult) {
         let Some(map) = self.map_of(life) else { return };
         let Some(mut changing) = map.changes.remove(&op) else { return };
-        let end = match result {
-            OpResult::Called(outcome) => {
-                match changing.commit.ended(&outcome.rows, map.keeper.standing()) {
-                    Next::Call => return self.call_for(life, changing),
-                    Next::End(Ok(answer)) => MapEnd::Done(answer),
-                    Next::End(Err(Undone::NotInStep)) => MapEnd::NotDone,
-                    Next::End(Err(_)) => MapEnd::Unknown,
-                }
-            }
-            OpResult::Refused(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
+        let end = match result.clone().output::<Call>() {
+            Ok(outcome) => match changing.commit.ended(&outcome.rows, map.keeper.standing()) {
+                Next::Call => return self.call_for(life, changing),
+                Next::End(Ok(answer)) => MapEnd::Done(answer),
+                Next::End(Err(Undone::NotInStep)) => MapEnd::NotDone,
+                Next::End(Err(_)) => MapEnd::Unknown,
+            },
+            Err(rgroups_core::SendRefusal::Closed) => MapEnd::Unknown,
             _ if changing.commit.was_carried_out() => MapEnd::Unknown,
             _ => MapEnd::NotDone,
         };

@@ -1,27 +1,16 @@
 //! A node of the cluster: the machine it runs on, and the process that runs there at the moment.
 
 use super::admission::Admission;
-use super::calls::Handling;
-use super::calls::Nested;
+use super::calls::{Handling, Nested};
 use super::maps::SharedMap;
-use super::state::Piece;
-use super::state::Provision;
-use super::state::Question;
-use super::state::Reading;
+use super::providers::Providers;
+use super::state::{Piece, Provision, Question, Reading};
 use crate::agenda::Drift;
 use crate::connections::Incarnation;
 use crate::history::MessageId;
-use rgroups_core::Command;
-use rgroups_core::Consumed;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::node::Node;
-use rgroups_core::node::RawEvent;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use rgroups_core::node::{Node, RawEvent};
+use rgroups_core::{Command, Consumed, Duration, OpId, Time, Uuid};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A machine and its fate.
 #[derive(Debug)]
@@ -63,6 +52,7 @@ pub(super) struct Process {
     datagram_bytes: usize,
     pub(super) commands: VecDeque<Command>,
     pub(super) admission: Admission,
+    pub(super) providers: Providers,
     /// Delivered to the application and not consumed.
     pub(super) unread: VecDeque<Unread>,
     pub(super) consumption_planned: bool,
@@ -115,6 +105,7 @@ impl Process {
             datagram_bytes: 0,
             commands: VecDeque::new(),
             admission: Admission::default(),
+            providers: Providers::default(),
             unread: VecDeque::new(),
             consumption_planned: false,
             consumed: Vec::new(),

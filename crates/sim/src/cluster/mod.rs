@@ -19,6 +19,7 @@ mod maps;
 mod member;
 mod objects;
 mod payloads;
+mod providers;
 mod sampling;
 mod state;
 mod strangers;
@@ -26,61 +27,31 @@ mod turn;
 
 use crate::addresses;
 use crate::agenda::Agenda;
-use crate::connections::Effect;
-use crate::connections::Incarnation;
-use crate::connections::Kernel;
-use crate::connections::Step;
-use crate::connections::Streams;
-use crate::connections::Surroundings;
+use crate::connections::{Effect, Incarnation, Kernel, Step, Streams, Surroundings};
 use crate::coverage::Coverage;
 use crate::filter::Rule;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::Given;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::SentMessage;
-use crate::network::Host;
-use crate::network::Link;
-use crate::network::Network;
+use crate::history::{EventKind, Fact, Given, History, MessageId, SentMessage};
+use crate::network::{Host, Link, Network};
 use crate::payload::Kind;
 use crate::traffic::Traffic;
 use crate::transcript::Transcript;
 use bytes::Bytes;
-pub use calls::Errand;
-pub use calls::Handling;
-pub use calls::Outcall;
-pub use calls::call_of;
 pub(crate) use calls::has_taken_effect;
-pub use calls::number;
-pub use calls::value;
+pub use calls::{Errand, Handling, Outcall, call_of, number, value};
 use copies::UnreliableCopies;
 pub use member::Appetite;
-use member::Member;
-use member::Process;
+use member::{Member, Process};
 pub use objects::use_number;
 use payloads::Payloads;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::Rng;
-use rgroups_core::SyncLevel;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::View;
-use rgroups_core::ViewId;
-use rgroups_core::node::Node;
-use rgroups_core::node::RawEvent;
-use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::node::{Node, RawEvent};
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::app;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::Hints;
-use rgroups_core::wire::{self};
-pub use state::Provision;
-pub use state::StateEnded;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::protocols::primary::PrimaryConfig;
+use rgroups_core::protocols::rsvp::RsvpConfig;
+use rgroups_core::types::send;
+use rgroups_core::wire::{Flags, Hints};
+use rgroups_core::{Command, Duration, OpId, Rng, SyncLevel, Time, Trace, View, ViewId, wire};
+pub use state::{Provision, StateEnded};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -89,7 +60,7 @@ use std::sync::Arc;
 pub struct Settings {
     /// Decides everything that is random.
     pub seed: u64,
-    /// EventKind every node runs.
+    /// What every node runs.
     pub plan: StackPlan,
     /// Every application has a copy of one map, and begins with the state of another.
     pub map: bool,
@@ -102,6 +73,8 @@ pub struct Settings {
     pub kernel: Kernel,
     /// From the arrival of an input to the turn that processes it.
     pub turn_delay: Duration,
+    /// How long a discovery provider takes to look up members.
+    pub lookup_delay: Duration,
     /// How often gauges are sampled; `None`: never.
     pub sampling: Option<Duration>,
     /// Count what happens to which messages; see [`Cluster::coverage`].
@@ -127,6 +100,7 @@ impl Settings {
             link: Link::lan(),
             kernel: Kernel::default(),
             turn_delay: Duration::from_micros(20),
+            lookup_delay: Duration::from_millis(2),
             sampling: Some(Duration::from_secs(1)),
             coverage: false,
             history: true,
@@ -160,8 +134,8 @@ pub struct Outgoing {
     /// Give up if it is not admitted after this.
     pub within: Option<Duration>,
     /// Wait for acknowledgements.
-    pub sync: Option<app::AckOptions>,
-    /// EventKind is waited for goes to these nodes only, as far as they run.
+    pub sync: Option<send::AckOptions>,
+    /// What is waited for goes to these nodes only, as far as they run.
     pub among: Option<Vec<String>>,
 }
 
@@ -200,11 +174,13 @@ enum Happening {
     Answer(Incarnation, calls::Nested),
     /// The application gives back what it has.
     GiveBack(Incarnation, OpId),
+    /// A discovery provider returns its result.
+    Lookup(Incarnation, RawEvent),
     /// Gauges are read.
     Sample,
 }
 
-/// EventKind is known of a datagram on its way, where that is counted.
+/// What is known of a datagram on its way, where that is counted.
 #[derive(Clone, Debug)]
 struct OnTheWay {
     packet: Bytes,
@@ -262,7 +238,7 @@ impl Cluster {
             agenda.plan(Time::ZERO, Happening::Sample);
         }
         let mut history = History::default();
-        if let Some(ProtocolConfig::Primary(primary)) = settings.plan.find("PRIMARY") {
+        if let Some(primary) = settings.plan.config::<PrimaryConfig>() {
             history.primary = primary.clone();
         }
         Self {
@@ -299,7 +275,7 @@ impl Cluster {
         self.now
     }
 
-    /// EventKind happened so far.
+    /// What happened so far.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.history
@@ -334,7 +310,7 @@ impl Cluster {
         self.members.iter().position(|m| m.name == name).map(Host)
     }
 
-    /// EventKind the run went through, if that is counted ([`Settings::coverage`]). Of messages, those in
+    /// What the run went through, if that is counted ([`Settings::coverage`]). Of messages, those in
     /// datagrams.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
@@ -444,10 +420,8 @@ impl Cluster {
         };
         self.pending_sends.insert(id);
         // The flag alone makes a send synchronous, with the settings of RSVP.
-        let flagged = match plan.find("RSVP") {
-            Some(ProtocolConfig::Rsvp(rsvp))
-                if message.has(Flags::RSVP) && !message.has(Flags::RSVP_NB) =>
-            {
+        let flagged = match plan.config::<RsvpConfig>() {
+            Some(rsvp) if message.has(Flags::RSVP) && !message.has(Flags::RSVP_NB) => {
                 let level = match rsvp.ack_on_delivery {
                     true => SyncLevel::OnDeliver,
                     false => SyncLevel::OnContiguous,
@@ -471,7 +445,7 @@ impl Cluster {
         let member = self.member_mut(from)?;
         let deadline = m.within.map(|d| member.drift.local(now) + d);
         let process = member.process.as_mut()?;
-        process.commands.push_back(Command::Send(app::SendRequest {
+        process.commands.push_back(Command::Send(send::SendRequest {
             op: Some(OpId(u64::from(id.0))),
             message,
             try_only: m.try_only,
@@ -546,6 +520,7 @@ impl Cluster {
             Happening::Stream(step) => self.with_streams(|s, around| s.step(step, around)),
             Happening::Consume(life) => self.consume_one(life),
             Happening::Answer(life, what) => self.answer_call(life, what, Given::Value),
+            Happening::Lookup(life, result) => self.finish_lookup(life, result),
             Happening::GiveBack(life, hold) => self.give_back(life, hold),
             Happening::Sample => self.sample_and_plan_next(),
         }

@@ -1,20 +1,11 @@
 //! Applications that use objects which all members share.
 
-use super::Cluster;
-use super::Happening;
+use super::{Cluster, Happening};
 use crate::connections::Incarnation;
-use crate::history::Asked;
-use crate::history::EventKind;
-use crate::history::ObjectCall;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::counter::CounterCall;
-use rgroups_core::services::lock::LockCall;
-use rgroups_core::services::lock::LockName;
-use rgroups_core::services::lock::LockWait;
+use crate::history::{Asked, EventKind, ObjectCall, UseEnd};
+use rgroups_core::services::counter::{CounterAction, CounterCall};
+use rgroups_core::services::lock::{Acquire, LockName, Release};
+use rgroups_core::{Duration, OpId, OpResult, ServiceRequest};
 
 /// Uses of objects are told from everything else that an application asks by their numbers.
 const USES: u64 = 1 << 42;
@@ -41,9 +32,8 @@ impl Cluster {
         within: Duration,
     ) -> Option<OpId> {
         let op = self.begin_use(name, counter, Asked::Counter(action), within)?;
-        let timeout = Some(within);
-        let call = CounterCall { op, name: counter.into(), initial: 0, action, timeout };
-        self.command(name, Command::Counter(call));
+        let call = CounterCall { name: counter.into(), initial: 0, action };
+        self.command(name, call.command(op, Some(within)));
         Some(op)
     }
 
@@ -59,8 +49,8 @@ impl Cluster {
         let op = self.begin_use(name, lock, Asked::Lock { hold }, within)?;
         self.holds.insert(op, hold);
         let name_of_lock = LockName { name: lock.into(), permits: None };
-        let wait = if within.is_zero() { LockWait::NotAtAll } else { LockWait::For(within) };
-        self.command(name, Command::Lock(LockCall::Acquire { op, name: name_of_lock, wait }));
+        let acquire = Acquire { name: name_of_lock, wait: !within.is_zero() };
+        self.command(name, acquire.command(op, Some(within)));
         Some(op)
     }
 
@@ -88,7 +78,13 @@ impl Cluster {
             process.uses.remove(&op);
         }
         let hold = self.holds.remove(&op);
-        if let (OpResult::Locked(Ok(_)), Some(hold)) = (&result, hold) {
+        let result = match hold {
+            Some(_) => UseEnd::Locked(result.output::<Acquire>().unwrap_or_else(|e| Err(e.into()))),
+            None => {
+                UseEnd::Counted(result.output::<CounterCall>().unwrap_or_else(|e| Err(e.into())))
+            }
+        };
+        if let (UseEnd::Locked(Ok(_)), Some(hold)) = (&result, hold) {
             let at = self.now + hold;
             self.agenda.plan(at, Happening::GiveBack(life, op));
         }
@@ -99,8 +95,7 @@ impl Cluster {
     pub(super) fn give_back(&mut self, life: Incarnation, hold: OpId) {
         let delay = self.settings.turn_delay;
         let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) else { return };
-        let release = LockCall::Release { op: None, hold };
-        process.commands.push_back(Command::Lock(release));
+        process.commands.push_back(Release { hold }.detached());
         self.record(Some(life), EventKind::GivesBack(hold));
         self.wake(life, delay);
     }

@@ -1,13 +1,10 @@
 //! Creates the bodies that applications send and recognises them on delivery.
 
 use crate::history::MessageId;
-use crate::payload::Kind;
-use crate::payload::SMALLEST;
-use crate::payload::{self};
+use crate::payload;
+use crate::payload::{Kind, SMALLEST};
 use rgroups_core::Uuid;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Encode;
-use rgroups_core::wire::Message;
+use rgroups_core::wire::{Body, Encode, Message};
 use std::collections::BTreeMap;
 
 /// Sender, whether it is a multicast, kind, size.

@@ -1,16 +1,11 @@
 //! Reading gauges of running nodes, for the oracles.
 
-use super::Cluster;
-use super::Happening;
+use super::{Cluster, Happening};
 use crate::connections::Incarnation;
 use crate::history::EventKind;
-use rgroups_core::Pool;
-use rgroups_core::Query;
-use rgroups_core::Stack;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::stack::query::WindowGauge;
+use rgroups_core::{Pool, Query, Stack, Trace, Uuid};
 
 impl Cluster {
     pub(super) fn sample_and_plan_next(&mut self) {
@@ -36,7 +31,7 @@ impl Cluster {
             samples.push(EventKind::Unread(process.unread_bytes()));
             let pieces = process.unread.iter().filter(|u| u.piece.is_some());
             let bytes = pieces.map(|u| u.bytes).sum();
-            if let Some(ProtocolConfig::State(c)) = self.settings.plan.find("STATE") {
+            if let Some(c) = self.settings.plan.config::<StateConfig>() {
                 samples.push(EventKind::StateUnread { bytes, window: c.window.0 });
             }
             let connections = self.streams.open_at(life);
@@ -123,10 +118,7 @@ fn gauge(stack: &Stack, names: &[&str]) -> u64 {
 }
 
 fn assembling(stack: &Stack) -> u64 {
-    let of = |m: &Uuid| match stack.ask(|reply| Query::Reassembling(*m, reply)) {
-        Some(bytes) => bytes,
-        _ => 0,
-    };
+    let of = |m: &Uuid| stack.ask(|reply| Query::Reassembling(*m, reply)).unwrap_or_default();
     stack.group().members().iter().map(of).sum()
 }
 

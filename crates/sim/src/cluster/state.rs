@@ -3,25 +3,15 @@
 //! they give to others and what they begin with when they are given one. A state may be made larger
 //! than that by bytes that mean nothing.
 
-use super::Cluster;
-use super::Member;
 use super::member::Unread;
+use super::{Cluster, Member};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::MessageId;
+use crate::history::{EventKind, MessageId};
 use bytes::Bytes;
-use rgroups_core::AppEvent;
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::Uuid;
-use rgroups_core::stack::app::AnswerState;
-use rgroups_core::stack::app::FetchState;
-use rgroups_core::stack::app::FetchedState;
-use rgroups_core::stack::app::StateAnswer;
-use rgroups_core::stack::app::StateFailure;
-use rgroups_core::stack::app::TakeState;
-use rgroups_core::stack::app::Taken;
+use rgroups_core::stack::app::{
+    AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, TakeState, Taken,
+};
+use rgroups_core::{AppEvent, Command, Duration, OpId, Uuid};
 
 /// What an application does when it is asked for its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,15 +2,10 @@
 
 use super::Cluster;
 use bytes::Bytes;
-use rgroups_core::Command;
-use rgroups_core::Time;
-use rgroups_core::node::Bound;
-use rgroups_core::node::Node;
-use rgroups_core::node::NodeEnv;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use rgroups_core::node::{Node, NodeEnv, RawEvent, RawOp};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
+use rgroups_core::{Command, Time};
 use std::net::SocketAddr;
 
 impl Cluster {
@@ -21,7 +16,7 @@ impl Cluster {
         let env = NodeEnv {
             local: capabilities::make(&mut self.rng, plan.capabilities()),
             name: "foreigner".into(),
-            bound: Bound { transport: from, monitor: Some(SocketAddr::new(from.ip(), 7_900)) },
+            bound: crate::addresses::bound(from, &plan),
             seed: self.rng.next_u64(),
             tracing: false,
         };

@@ -1,13 +1,10 @@
 //! The simulator itself, with a stack of a transport and one layer that sends what it is given.
 
 use super::*;
-use rgroups_core::Cx;
-use rgroups_core::Interests;
-use rgroups_core::Protocol;
-use rgroups_core::Spec;
 use rgroups_core::plan::ProtocolConfig;
 use rgroups_core::protocols::discovery::PingConfig;
 use rgroups_core::protocols::transport::UdpConfig;
+use rgroups_core::{Cx, Interests, Protocol, Spec};
 
 /// Sends what the application gives it.
 #[derive(Debug)]

@@ -1,33 +1,21 @@
 //! One turn of one node: all input that has arrived, then timers, then what the node wants done.
 
-use super::Cluster;
-use super::Happening;
-use super::admission;
 use super::calls::is_call;
 use super::copies::Way;
-use super::member::Appetite;
-use super::member::Unread;
+use super::member::{Appetite, Unread};
 use super::objects::is_use;
-use crate::addresses;
-use crate::connections::Exit;
-use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::MessageId;
+use super::{Cluster, Happening, admission};
+use crate::connections::{Exit, Incarnation};
+use crate::history::{EventKind, MessageId};
 use crate::network::Host;
-use crate::panics;
+use crate::{addresses, panics};
 use bytes::Bytes;
-use rgroups_core::AppEvent;
-use rgroups_core::Command;
-use rgroups_core::Delivery;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::node::Cast;
-use rgroups_core::node::Node;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
+use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::services::lock::LockLost;
+use rgroups_core::services::rpc;
+use rgroups_core::{
+    AppEvent, Command, Duration, MessageList, OpId, OpResult, Operation, Time, Trace,
+};
 
 /// On connections the length goes before the packet.
 const LENGTH_PREFIX: usize = 4;
@@ -62,7 +50,9 @@ impl Cluster {
         }
         for command in &commands {
             match command {
-                Command::Call(call) => self.call_begins(life, call.op),
+                Command::Operation(Operation { service: rpc::SERVICE, op: Some(op), .. }) => {
+                    self.call_begins(life, *op);
+                }
                 Command::FetchState(f) => {
                     self.record(Some(life), EventKind::FetchesState(f.op, f.timeout));
                 }
@@ -147,14 +137,17 @@ impl Cluster {
         }
         while let Some(op) = self.node_of(life)?.poll_raw() {
             match op {
-                RawOp::Datagram { to, bytes } => {
+                RawOp::Provider(owner, request) => self.run_provider(life, owner, &request),
+                RawOp::Datagram { to, bytes, segment_size } => {
                     let address = match to {
                         Cast::Group | Cast::Discovery => None,
                         Cast::To(address) => Some(address),
                     };
-                    self.watch_packet(life, Way::Datagram(address), &bytes);
-                    self.count_packet(&bytes);
-                    self.send_datagram(host, to, &bytes);
+                    for bytes in RawOp::segments(bytes, segment_size) {
+                        self.watch_packet(life, Way::Datagram(address), &bytes);
+                        self.count_packet(&bytes);
+                        self.send_datagram(host, to, &bytes);
+                    }
                 }
                 RawOp::Finished => ending = ending.or(Some(Ending::Left { confirmed: false })),
                 op @ (RawOp::Connect { .. } | RawOp::Write { .. } | RawOp::Close { .. }) => {
@@ -194,12 +187,8 @@ impl Cluster {
             return None;
         }
         let what = match event {
-            AppEvent::Deliver(delivery) => {
-                self.deliver(life, delivery);
-                return None;
-            }
-            AppEvent::Run(row) => {
-                self.deliver(life, row.into());
+            AppEvent::Deliver(batch) => {
+                self.deliver(life, batch.into_list());
                 return None;
             }
             AppEvent::NotUniform => EventKind::NotUniform,
@@ -212,14 +201,16 @@ impl Cluster {
             AppEvent::Resolved { op, result } if super::flushes::is_flush(op) => {
                 EventKind::Flushed(op, result)
             }
-            AppEvent::LockLost { hold, why } => EventKind::LockLost(hold, why),
             AppEvent::Resolved { op, result } if is_call(op) => {
                 self.call_ended(life, op, result);
                 return None;
             }
-            AppEvent::Requested(request) => {
-                self.requested(life, local, &request);
-                return None;
+            AppEvent::Notice(notice) => {
+                if let Some(request) = notice.body.get() {
+                    self.requested(life, local, request);
+                }
+                let LockLost { hold, why } = notice.body.take()?;
+                EventKind::LockLost(hold, why)
             }
             AppEvent::Resolved { op, result } => {
                 self.member_of(life)?.process.as_mut()?.admission.answered(op);
@@ -254,8 +245,8 @@ impl Cluster {
         None
     }
 
-    fn deliver(&mut self, life: Incarnation, delivery: Delivery) {
-        let Delivery { from, multicast, messages } = delivery;
+    fn deliver(&mut self, life: Incarnation, delivery: MessageList) {
+        let MessageList { from, multicast, messages } = delivery;
         for m in messages {
             let bytes = m.length() as u64;
             let named = self.payloads.identify(from, multicast, &m.body);
@@ -264,7 +255,7 @@ impl Cluster {
                 Err(why) => EventKind::Garbled { from, why },
             };
             self.record(Some(life), what);
-            let single = Delivery { from, multicast, messages: vec![m] };
+            let single = MessageList { from, multicast, messages: vec![m] };
             let unread = Unread {
                 bytes,
                 message: named.ok(),

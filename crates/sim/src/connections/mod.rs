@@ -7,25 +7,14 @@
 mod stream;
 
 use crate::filter_stream::filter_frames;
-use crate::network::Host;
-use crate::network::Network;
+use crate::network::{Host, Network};
 use bytes::Bytes;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::Time;
-use rgroups_core::node::Port;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
-use rgroups_core::node::{self};
+use rgroups_core::node::{Port, RawEvent, RawOp};
 use rgroups_core::stack::net::ConnId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use stream::Closing;
-use stream::End;
-use stream::Segment;
-use stream::Stream;
+use rgroups_core::{Duration, Rng, Time, node};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use stream::{Closing, End, Segment, Stream};
 
 /// One incarnation of a node: a process from its start to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -228,7 +217,7 @@ impl Streams {
                     self.close(id, end, how, around);
                 }
             }
-            RawOp::Datagram { .. } | RawOp::Finished => {}
+            RawOp::Datagram { .. } | RawOp::Provider(..) | RawOp::Finished => {}
         }
     }
 
@@ -396,6 +385,7 @@ impl Streams {
             RawEvent::Datagram { .. }
             | RawEvent::Discovery { .. }
             | RawEvent::NoHubPeers
+            | RawEvent::Lookup(..)
             | RawEvent::Connected { .. }
             | RawEvent::ConnectFailed { .. }
             | RawEvent::Written { .. }

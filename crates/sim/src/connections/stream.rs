@@ -1,19 +1,12 @@
 //! One connection: two ends, and what is under way in each direction.
 
-use super::Effect;
-use super::Incarnation;
-use super::Kernel;
-use super::Step;
-use super::Surroundings;
-use crate::network::Host;
-use crate::network::Network;
+use super::{Effect, Incarnation, Kernel, Step, Surroundings};
+use crate::network::{Host, Network};
 use bytes::Bytes;
 use rgroups_core::Time;
-use rgroups_core::node::Port;
-use rgroups_core::node::RawEvent;
+use rgroups_core::node::{Port, RawEvent};
 use rgroups_core::stack::net::ConnId;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 /// Which end of a connection.

@@ -1,10 +1,7 @@
 //! Which changes of the membership came one after the other, and which at once.
 
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use rgroups_core::Trace;
+use crate::history::{EventKind, History};
+use rgroups_core::{Duration, Time, Trace};
 use std::collections::BTreeMap;
 
 /// Something that changes who is a member, or who leads.
@@ -130,11 +127,7 @@ fn changes(h: &History) -> Vec<(Time, Change)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::made::A;
-    use crate::oracle::made::B;
-    use crate::oracle::made::C;
-    use crate::oracle::made::push_at;
-    use crate::oracle::made::trio;
+    use crate::oracle::made::{A, B, C, push_at, trio};
 
     fn counted(events: &[(u64, EventKind)]) -> BTreeMap<(Change, Change, Order), u64> {
         let mut h = trio();

@@ -5,8 +5,7 @@
 mod events;
 mod waits;
 
-pub use events::Change;
-pub use events::Order;
+pub use events::{Change, Order};
 pub use waits::Wait;
 
 use crate::census::label;
@@ -166,19 +165,13 @@ impl Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rgroups_core::wire::Body;
-    use rgroups_core::wire::Encode;
-    use rgroups_core::wire::FrameBody;
-    use rgroups_core::wire::Message;
-    use rgroups_core::wire::ProtId;
-    use rgroups_core::wire::Version;
-    use rgroups_core::wire::header::Header;
-    use rgroups_core::wire::header::NakAckHeader;
+    use rgroups_core::wire::header::{Header, NakAckHeader};
+    use rgroups_core::wire::{Body, Encode, FrameBody, Message, ProtId, Version};
 
     fn packet() -> Bytes {
         let m = Message::multicast(Body::bytes("x"))
             .with_header(ProtId::NAKACK2, Header::NakAck(NakAckHeader::Msg(1)));
-        Frame { version: Version::OURS, multicast: true, body: FrameBody::Single(m) }.to_bytes()
+        Frame { version: Version::CURRENT, multicast: true, body: FrameBody::Single(m) }.to_bytes()
     }
 
     #[test]

@@ -1,15 +1,10 @@
 //! How waits end: every one has several ends, and each should be seen.
 
 use crate::cluster::StateEnded;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::OpResult;
-use rgroups_core::SendRefusal;
-use rgroups_core::stack::app::StateEnd;
-use rgroups_core::stack::app::SyncEnd;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::stack::app::{StateEnd, SyncEnd};
+use rgroups_core::{OpResult, SendRefusal};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A wait and its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,32 +1,17 @@
 //! What a node is given, and what the world learns of what it makes of it.
 
-use rgroups_core::FailureEvent;
-use crate::addresses;
 use crate::headers::kind_of;
-use crate::history::EventKind;
-use crate::history::MessageId;
+use crate::history::{EventKind, MessageId};
 use crate::network::Host;
-use crate::payload;
+use crate::{addresses, payload};
 use bytes::Bytes;
-use rgroups_core::AppEvent;
-use rgroups_core::Command;
-use rgroups_core::Dir;
-use rgroups_core::Event;
-use rgroups_core::Evidence;
-use rgroups_core::OpId;
-use rgroups_core::Suspicion;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::node::Cast;
-use rgroups_core::node::Node;
-use rgroups_core::node::RawEvent;
-use rgroups_core::node::RawOp;
-use rgroups_core::stack::app;
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::Frame;
-use rgroups_core::wire::Message;
+use rgroups_core::node::{Cast, Node, RawEvent, RawOp};
+use rgroups_core::types::send;
+use rgroups_core::wire::{Body, Flags, Frame, Message};
+use rgroups_core::{
+    AppEvent, Command, Dir, Event, Evidence, FailureEvent, MessageBatch, OpId, Suspicion, Time,
+    Trace, Uuid,
+};
 
 /// What a node is given.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -73,7 +58,7 @@ pub(super) fn feed(
             }
             let op = Some(OpId(u64::from(id.0)));
             let send =
-                app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
+                send::SendRequest { op, message, try_only: false, deadline: None, sync: None };
             node.submit(now, Command::Send(send));
         }
         Input::Packet { discovery: true, bytes, .. } => {
@@ -86,7 +71,12 @@ pub(super) fn feed(
         Input::Suspect(who) => {
             let (by, why) = (node.stack().local(), Evidence::NobodyListens);
             let suspicion = Suspicion { member: who, by, why };
-            node.stack_mut().inject_event(now, 0, Dir::Up, Event::Failure(FailureEvent::Suspect(vec![suspicion])));
+            node.stack_mut().inject_event(
+                now,
+                0,
+                Dir::Up,
+                Event::Failure(FailureEvent::Suspect(vec![suspicion])),
+            );
         }
         Input::Tick => {}
         #[cfg(feature = "mutants")]
@@ -104,7 +94,7 @@ pub(super) fn feed(
         facts.extend(told(event));
     }
     while let Some(op) = node.poll_raw() {
-        if let RawOp::Datagram { to, bytes } = op {
+        if let RawOp::Datagram { to, bytes, .. } = op {
             // A copy: the packet is a part of a larger buffer, which is not to be kept.
             sent.push((to, Bytes::copy_from_slice(&bytes)));
         }
@@ -115,8 +105,10 @@ pub(super) fn feed(
 fn told(event: AppEvent) -> Vec<EventKind> {
     match event {
         AppEvent::View(v) => vec![EventKind::View(v)],
-        AppEvent::Run(row) => told(AppEvent::Deliver(row.into())),
-        AppEvent::Deliver(d) => {
+        AppEvent::Deliver(MessageBatch::Run(row)) => {
+            told(AppEvent::Deliver(MessageBatch::List(MessageBatch::Run(row).into_list())))
+        }
+        AppEvent::Deliver(MessageBatch::List(d)) => {
             let (from, multicast) = (d.from, d.multicast);
             let contents =
                 d.messages.iter().map(|m| m.body.as_bytes().cloned().unwrap_or_default());

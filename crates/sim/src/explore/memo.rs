@@ -1,27 +1,18 @@
 //! Real nodes, of which nothing is run twice: what a node makes of an input is looked up if the node
 //! has been in the same state at the same time before, whatever led to it.
 
-use super::input::Input;
-use super::input::feed;
+use super::input::{Input, feed};
 use crate::addresses;
 use crate::history::EventKind;
 use crate::network::Host;
 use bytes::Bytes;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::node::Cast;
-use rgroups_core::node::Node;
-use rgroups_core::node::NodeEnv;
+use rgroups_core::node::{Cast, Node, NodeEnv};
 use rgroups_core::plan::StackPlan;
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use rgroups_core::{Time, Trace, Uuid, View};
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::fmt::Write;
-use std::fmt::{self};
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 

@@ -24,13 +24,9 @@ mod search;
 mod situation;
 mod world;
 
-pub use search::Finding;
-pub use search::Found;
-pub use search::explore;
-pub use situation::Situation;
-pub use situation::Victim;
-pub use world::Choice;
-pub use world::PATIENCE;
+pub use search::{Finding, Found, explore};
+pub use situation::{Situation, Victim};
+pub use world::{Choice, PATIENCE};
 
 /// How much goes wrong at most in one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

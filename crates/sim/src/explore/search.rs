@@ -1,23 +1,14 @@
 //! Depth first over all choices, from each state once.
 
 use super::Limits;
-use super::situation::Scene;
-use super::situation::Situation;
-use super::world::Choice;
-use super::world::Happened;
-use super::world::World;
-use super::world::record;
+use super::situation::{Scene, Situation};
+use super::world::{Choice, Happened, World, record};
 use crate::history::History;
-use crate::oracle::Conditions;
-use crate::oracle::Violation;
-use crate::oracle::{self};
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use std::collections::HashMap;
-use std::collections::HashSet;
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
+use crate::oracle;
+use crate::oracle::{Conditions, Violation};
+use rgroups_core::{Duration, Time};
+use std::collections::{HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A run that broke a promise.
 #[derive(Clone, Debug)]

@@ -2,22 +2,14 @@
 
 use super::input::Input;
 use super::memo::Memo;
-use super::world::World;
-use super::world::record;
-use crate::addresses;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::SentMessage;
+use super::world::{World, record};
+use crate::history::{EventKind, Fact, History, MessageId, SentMessage};
 use crate::network::Host;
-use crate::payload;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::node::Bound;
-use rgroups_core::node::NodeEnv;
+use crate::{addresses, payload};
+use rgroups_core::node::{Bound, NodeEnv};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::types::capabilities;
+use rgroups_core::{Duration, Rng};
 
 /// Which member is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,10 +107,10 @@ impl Situation {
 }
 
 impl Scene {
-    fn start(&mut self, name: &str, capabilities: u8, rng: &mut Rng) {
+    fn start(&mut self, name: &str, capabilities: u32, rng: &mut Rng) {
         let host = Host(self.world.sites.len());
         let id = capabilities::make(rng, capabilities);
-        let bound = Bound { transport: addresses::transport(host), monitor: None };
+        let bound = Bound { transport: addresses::transport(host), listeners: Vec::new() };
         let seed = rng.next_u64();
         let env = NodeEnv { local: id, name: name.into(), bound, seed, tracing: true };
         let life = self.history.add_life(host, name.to_owned(), id);

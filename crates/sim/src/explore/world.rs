@@ -1,19 +1,11 @@
 //! Some nodes and the packets between them. Nothing happens by itself: every step is a choice.
 
 use super::input::Input;
-use super::memo::InputId;
-use super::memo::Memo;
-use super::memo::StateId;
-use super::memo::Step;
+use super::memo::{InputId, Memo, StateId, Step};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
+use crate::history::{EventKind, Fact, History};
+use rgroups_core::{Duration, Time};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 /// Within this time the survivors must have a view of exactly themselves.

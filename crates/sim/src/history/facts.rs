@@ -1,13 +1,10 @@
 //! The facts of a run, indexed by incarnation.
 
-use super::EventKind;
-use super::Fact;
-use super::Phase;
+use super::{EventKind, Fact, Phase};
 use crate::connections::Incarnation;
 use rgroups_core::Trace;
 use std::collections::BTreeMap;
-use std::ops::Deref;
-use std::ops::DerefMut;
+use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 
 /// A list of facts in the order in which they happened.

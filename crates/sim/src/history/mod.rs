@@ -8,29 +8,32 @@ pub use facts::Facts;
 use crate::cluster::Errand;
 use crate::connections::Incarnation;
 use crate::network::Host;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::Pool;
-use rgroups_core::SyncLevel;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
 use rgroups_core::protocols::admission::NO_FC_ALLOWANCE;
-use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::primary::PrimaryConfig;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::lock::LockLoss;
-use rgroups_core::services::map::Change;
-use rgroups_core::services::map::Replica;
-use rgroups_core::services::rpc::Wait;
-use rgroups_core::stack::query::CreditAccount;
-use rgroups_core::stack::query::WindowGauge;
+use rgroups_core::services::counter::{CounterAction, CounterFailure};
+use rgroups_core::services::lock::{LockFailure, LockLoss};
+use rgroups_core::services::map::{Change, Replica};
+use rgroups_core::services::rpc::{CallOutcome, Wait};
+use rgroups_core::stack::query::{CreditAccount, WindowGauge};
+use rgroups_core::types::group::Minority;
 use rgroups_core::wire::Value;
+use rgroups_core::{
+    Duration, OpId, OpResult, Pool, SendRefusal, SyncLevel, Time, Trace, Uuid, View, ViewId,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The result of an RPC.
+pub type CallEnd = Result<CallOutcome, SendRefusal>;
+
+/// The result of an operation on a counter or a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UseEnd {
+    /// The value of the counter.
+    Counted(Result<i64, CounterFailure>),
+    /// The fencing token of the lock.
+    Locked(Result<u64, LockFailure>),
+}
 
 /// Names an application message of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -230,7 +233,7 @@ pub enum EventKind {
     /// The application called a method: its stack was given the call.
     Calls(OpId),
     /// That call ended.
-    CallEnded(OpId, OpResult),
+    CallEnded(OpId, CallEnd),
     /// The application carried out this call of this member.
     CarriedOut(OpId, Uuid),
     /// The application answered this call of this member.
@@ -242,7 +245,7 @@ pub enum EventKind {
     /// The application uses an object.
     Uses(ObjectCall),
     /// That use ended; a lock is had from here on.
-    Used(OpId, OpResult),
+    Used(OpId, UseEnd),
     /// The application asks for a state, which is to be there or not within this time.
     FetchesState(OpId, Duration),
     /// It gives back the lock that it acquired so.

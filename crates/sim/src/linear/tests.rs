@@ -1,10 +1,4 @@
-use super::models::Counter;
-use super::models::CounterOp;
-use super::models::Lock;
-use super::models::LockOp;
-use super::models::Map;
-use super::models::MapAnswer;
-use super::models::MapOp;
+use super::models::{Counter, CounterOp, Lock, LockOp, Map, MapAnswer, MapOp};
 use super::*;
 use rgroups_core::Rng;
 

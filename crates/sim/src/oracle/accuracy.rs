@@ -2,20 +2,12 @@
 //! everybody and always; in all others for whoever had the time to answer: a suspicion is passed on
 //! after verification only, and an answer withdraws it.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::faults::Span;
-use super::tally;
+use super::faults::{Faults, Kind, Span};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
+use crate::history::{EventKind, History};
+use rgroups_core::{Time, Trace, Uuid};
 
 /// A suspicion that was passed to the membership.
 struct Suspicion {

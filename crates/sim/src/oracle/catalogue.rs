@@ -1,7 +1,6 @@
 //! The table of the invariants is whole and true.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// What the simulator has to judge.
 const REQUIRED: &str = "A1 A2 A3 A4 A5 A6 A7 A8 A9 A10 A11 A12 A13 A14 A15 A16 B1 B2 B3 B4 \

@@ -1,15 +1,11 @@
 //! B: convergence. Once all faults are over and the group had its time, everybody alive is in one
 //! view of exactly those, and no protocol is in the middle of anything.
 
-use super::Violation;
-use super::tally;
+use super::{Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
+use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeSet;
 
 /// Checks A10, B1, B2 and F6 where the run has the phases for it.

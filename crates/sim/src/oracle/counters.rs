@@ -3,25 +3,15 @@
 //! answered is lost. Judged where the stack has PRIMARY, whose views form one chain; where a quorum of
 //! processes begins a new chain, counters begin anew, and what comes after is not judged.
 
-use super::Limit;
-use super::Violation;
-use super::objects::Availability;
-use super::objects::Timeouts;
-use super::objects::not_linearizable;
-use super::primary;
+use super::objects::{Availability, Timeouts, not_linearizable};
+use super::{Limit, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::Asked;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::ObjectCall;
+use crate::history::{Asked, EventKind, History, ObjectCall, UseEnd};
+use crate::linear;
 use crate::linear::Call;
-use crate::linear::models::Counter;
-use crate::linear::models::CounterOp;
-use crate::linear::{self};
-use rgroups_core::OpResult;
+use crate::linear::models::{Counter, CounterOp};
 use rgroups_core::Time;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::counter::CounterFailure;
+use rgroups_core::services::counter::{CounterAction, CounterFailure};
 use std::collections::BTreeMap;
 
 /// A use of a counter.
@@ -66,7 +56,7 @@ fn uses(h: &History) -> Vec<Use<'_>> {
                 places.insert(call.op, uses.len());
                 uses.push(Use { by, call, begun: f.at, ended: None });
             }
-            (EventKind::Used(op, OpResult::Counted(how)), _) => {
+            (EventKind::Used(op, UseEnd::Counted(how)), _) => {
                 if let Some(i) = places.get(op) {
                     uses[*i].ended = Some((f.at, how));
                 }
@@ -145,10 +135,7 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::Duration;
-    use rgroups_core::OpId;
-    use rgroups_core::Trace;
-    use rgroups_core::ViewId;
+    use rgroups_core::{Duration, OpId, Trace, ViewId};
 
     fn begin(h: &mut History, by: Incarnation, n: u64, action: CounterAction) {
         let within = Duration::from_secs(1);
@@ -158,7 +145,7 @@ mod tests {
     }
 
     fn end(h: &mut History, by: Incarnation, n: u64, how: Result<i64, CounterFailure>) {
-        push(h, by, EventKind::Used(OpId(n), OpResult::Counted(how)));
+        push(h, by, EventKind::Used(OpId(n), UseEnd::Counted(how)));
     }
 
     fn add(h: &mut History, by: Incarnation, n: u64, answer: i64) {
@@ -201,7 +188,7 @@ mod tests {
                 push(&mut h, A, EventKind::Frozen(true));
             }
             let late = now(&h) + Duration::from_secs(2);
-            let end = EventKind::Used(OpId(1), OpResult::Counted(Ok(0)));
+            let end = EventKind::Used(OpId(1), UseEnd::Counted(Ok(0)));
             push_at(&mut h, late, Some(A), end);
             assert_eq!(names(&check(&h, 3)), if frozen { vec![] } else { vec!["J1"] });
         }

@@ -1,19 +1,11 @@
 //! H5 to H7: what an acknowledgement or a flush says about *earlier* messages.
 
-use super::Limit;
-use super::Violation;
-use super::tally;
 use super::validity::Promises;
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::View;
+use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::SyncOutcome;
+use rgroups_core::{OpId, OpResult, SyncLevel, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

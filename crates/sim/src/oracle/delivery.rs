@@ -4,24 +4,13 @@
 //! here: an application takes its messages from one stream, one after the other. What is left of it,
 //! and checked, is that they are taken in the order in which they were delivered.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::tally;
-use super::transfers::Views;
-use super::transfers::in_stack_order;
+use super::transfers::{Views, in_stack_order};
 use super::validity::Promises;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::OpResult;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::{OpResult, Uuid, View, ViewId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Checks C1 to C10. That something is never delivered is seen in the phase

@@ -1,19 +1,10 @@
 //! A13 and A14: crashes and leaves are handled by the fast paths, not by the timeouts behind them.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::faults::by;
-use super::tally;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Duration;
-use rgroups_core::Evidence;
-use rgroups_core::Time;
-use rgroups_core::Trace;
+use super::faults::{Faults, Kind, by};
+use super::{Conditions, Limit, Violation, tally};
+use crate::history::{EventKind, History};
+use rgroups_core::{Duration, Evidence, Time, Trace};
 use std::collections::BTreeSet;
 
 /// How long FD_SOCK2 may take to close the ring after a departure, including verification.

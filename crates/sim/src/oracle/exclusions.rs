@@ -2,13 +2,10 @@
 
 use super::Limit;
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Uuid;
-use rgroups_core::View;
+use crate::history::{EventKind, History};
 use rgroups_core::stack::query::WindowKind;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Every sample of unread bytes as (position, receiver, sender, bytes, limit).
 ///

@@ -1,14 +1,10 @@
 //! When which fault was on. What is promised within some time is promised for times without faults,
 //! and again so long after each fault that comes in between.
 
-use super::Limit;
-use super::Violation;
-use super::tally;
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Duration;
-use rgroups_core::Time;
+use crate::history::{EventKind, History};
+use rgroups_core::{Duration, Time};
 use std::ops::Range;
 
 /// A fault from its beginning to its end; what happens at one moment ends as it begins.

@@ -60,8 +60,7 @@ impl Floors {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Limit;
-    use super::super::tally;
+    use super::super::{Limit, tally};
     use super::*;
 
     #[test]

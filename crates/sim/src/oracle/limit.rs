@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident = $anchor:literal,)*) => {
-        /// A limit or known defect that `docs/guarantees.md` describes under a heading of its own.
+        /// A limit or known defect that `docs/reference/guarantees.md` describes under a heading of its own.
         ///
         /// An oracle cannot exempt a case without naming one; see [`tally`](super::tally).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ macro_rules! limits {
             /// Every limit.
             pub const ALL: &[Limit] = &[$(Limit::$name,)*];
 
-            /// The anchor of the heading in `docs/guarantees.md`.
+            /// The anchor of the heading in `docs/reference/guarantees.md`.
             #[must_use]
             pub fn anchor(self) -> &'static str {
                 match self {
@@ -120,12 +120,12 @@ mod tests {
 
     #[test]
     fn every_limit_has_a_heading_in_the_guarantees() {
-        let page = include_str!("../../../../docs/guarantees.md");
+        let page = include_str!("../../../../docs/reference/guarantees.md");
         let headings = page.lines().filter_map(|l| l.strip_prefix("### "));
         let anchors: Vec<String> = headings.map(anchor).collect();
         for limit in Limit::ALL {
             let n = anchors.iter().filter(|a| *a == limit.anchor()).count();
-            assert_eq!(n, 1, "docs/guarantees.md needs exactly one heading for #{limit}");
+            assert_eq!(n, 1, "docs/reference/guarantees.md needs exactly one heading for #{limit}");
         }
     }
 }

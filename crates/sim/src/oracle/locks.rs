@@ -5,27 +5,14 @@
 //! ends. A process that stood still or was slow meanwhile has it until it can no longer trust the last
 //! primary view that it knew: from then on only it does not know.
 
-use super::Limit;
-use super::Violation;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::faults::Span;
-use super::faults::slowest;
-use super::objects::Availability;
-use super::objects::Timeouts;
+use super::faults::{Faults, Kind, Span, slowest};
+use super::objects::{Availability, Timeouts};
 use super::primary::Chains;
-use super::tally;
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::Asked;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::ObjectCall;
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::PrimaryStatus;
-use rgroups_core::Time;
-use rgroups_core::Trace;
+use crate::history::{Asked, EventKind, History, ObjectCall, UseEnd};
 use rgroups_core::services::lock::LockFailure;
+use rgroups_core::{Duration, PrimaryStatus, Time, Trace};
 use std::collections::BTreeMap;
 
 /// More than a clock is wrong by within one lease.
@@ -114,7 +101,7 @@ fn waits(h: &History) -> Vec<Wait<'_>> {
                     paused: false,
                 });
             }
-            EventKind::Used(op, OpResult::Locked(how)) => {
+            EventKind::Used(op, UseEnd::Locked(how)) => {
                 if let Some(i) = places.get(op) {
                     waits[*i].ended = Some((f.at, how));
                     waits[*i].had_until = if how.is_ok() { FOREVER } else { Time::ZERO };
@@ -236,10 +223,8 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::Duration;
-    use rgroups_core::OpId;
-    use rgroups_core::ViewId;
     use rgroups_core::services::lock::LockLoss;
+    use rgroups_core::{Duration, OpId, ViewId};
 
     fn begin(h: &mut History, by: Incarnation, n: u64) {
         let asked = Asked::Lock { hold: Duration::from_secs(1) };
@@ -248,7 +233,7 @@ mod tests {
     }
 
     fn end(h: &mut History, by: Incarnation, n: u64, how: Result<u64, LockFailure>) {
-        push(h, by, EventKind::Used(OpId(n), OpResult::Locked(how)));
+        push(h, by, EventKind::Used(OpId(n), UseEnd::Locked(how)));
     }
 
     fn trusts(h: &mut History, by: Incarnation, lasts: u64) {
@@ -333,7 +318,7 @@ mod tests {
         let mut h = together();
         begin(&mut h, A, 1);
         let late = now(&h) + Duration::from_secs(2);
-        let end = EventKind::Used(OpId(1), OpResult::Locked(Err(LockFailure::TimedOut)));
+        let end = EventKind::Used(OpId(1), UseEnd::Locked(Err(LockFailure::TimedOut)));
         push_at(&mut h, late, Some(A), end);
         assert_eq!(names(&check(&h, 3)), ["K4"]);
     }

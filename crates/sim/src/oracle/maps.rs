@@ -4,26 +4,16 @@
 //! A map is in memory only. Where a view goes on of which no member has had the latest copy, it has begun
 //! anew, and from there on only the equality of the copies is judged.
 
-use super::Limit;
-use super::Violation;
-use super::objects::Availability;
-use super::objects::not_linearizable;
-use super::primary;
+use super::objects::{Availability, not_linearizable};
+use super::{Limit, Violation, primary};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MapEnd;
-use crate::history::MapFact;
+use crate::history::{EventKind, History, MapEnd, MapFact};
+use crate::linear;
 use crate::linear::Call;
-use crate::linear::models::Map;
-use crate::linear::models::MapAnswer;
-use crate::linear::models::MapOp;
-use crate::linear::{self};
-use rgroups_core::Time;
-use rgroups_core::ViewId;
-use rgroups_core::services::map::Change;
-use rgroups_core::services::map::Replica;
+use crate::linear::models::{Map, MapAnswer, MapOp};
+use rgroups_core::services::map::{Change, Replica};
 use rgroups_core::wire::Value;
+use rgroups_core::{Time, ViewId};
 use std::collections::BTreeMap;
 
 type Calls = Vec<Call<MapOp, MapAnswer>>;
@@ -146,9 +136,7 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use crate::history::Phase;
-    use rgroups_core::Duration;
-    use rgroups_core::PrimaryStatus;
-    use rgroups_core::Trace;
+    use rgroups_core::{Duration, PrimaryStatus, Trace};
 
     fn put(n: i32) -> Change {
         Change::Put { key: Value::Int(0), value: Value::Int(n) }

@@ -6,18 +6,11 @@
 //! each incarnation for itself: it ends with none, and at rest has no more than its peers justify,
 //! however many came and went.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::exclusions;
 use super::faults::by;
-use super::tally;
+use super::{Conditions, Limit, Violation, exclusions, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
-use rgroups_core::stack::query::WindowGauge;
-use rgroups_core::stack::query::WindowKind;
+use crate::history::{EventKind, History, Phase};
+use rgroups_core::stack::query::{WindowGauge, WindowKind};
 use std::collections::BTreeMap;
 
 /// Checks F1 and F2 in every sample, F3 and F4 at the end of the quiet phase, and F5 there and at

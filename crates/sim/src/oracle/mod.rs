@@ -46,13 +46,10 @@ pub mod wire;
 
 pub use limit::Limit;
 
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{EventKind, History, Phase};
 use bounds::Bounds;
 use std::fmt;
-use transfers::Views;
-use transfers::in_stack_order;
+use transfers::{Views, in_stack_order};
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -201,22 +198,12 @@ mod catalogue;
 pub(crate) mod made {
     //! Hand-made histories.
 
-    use super::Bounds;
-    use super::Conditions;
+    use super::{Bounds, Conditions};
     use crate::connections::Incarnation;
-    use crate::history::EventKind;
-    use crate::history::Fact;
-    use crate::history::History;
-    use crate::history::MessageId;
-    use crate::history::Phase;
-    use crate::history::SentMessage;
+    use crate::history::{EventKind, Fact, History, MessageId, Phase, SentMessage};
     use crate::network::Host;
-    use rgroups_core::Duration;
-    use rgroups_core::OpResult;
-    use rgroups_core::Time;
-    use rgroups_core::Uuid;
-    use rgroups_core::View;
     use rgroups_core::types::capabilities;
+    use rgroups_core::{Duration, OpResult, Time, Uuid, View};
     use std::sync::Arc;
 
     pub(crate) const A: Incarnation = Incarnation(0);

@@ -1,16 +1,12 @@
 //! What operations on locks, counters and maps have in common: how long they may last, when they must
 //! succeed, and that they are linearizable.
 
-use super::Limit;
 use super::faults::Faults;
-use super::primary;
-use super::tally;
+use super::{Limit, primary, tally};
 use crate::connections::Incarnation;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{History, Phase};
 use crate::linear::Verdict;
-use rgroups_core::Duration;
-use rgroups_core::Time;
+use rgroups_core::{Duration, Time};
 
 /// Checks the timeouts of operations.
 pub(super) struct Timeouts<'a> {

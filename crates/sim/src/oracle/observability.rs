@@ -1,17 +1,11 @@
 //! N1: what goes wrong is told. An exclusion has an accusation, a merge is shown to everybody whom it
 //! concerns, and a sender that stands still hears for whom.
 
-use super::Limit;
-use super::Violation;
-use super::faults::by;
-use super::faults::is_within;
-use super::tally;
+use super::faults::{by, is_within};
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Duration;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
+use crate::history::{EventKind, History};
+use rgroups_core::{Duration, Trace, Uuid};
 use std::collections::BTreeSet;
 
 /// No line stands still for so long without a word.
@@ -108,7 +102,7 @@ mod tests {
     use super::super::made::*;
     use super::*;
     use rgroups_core::Pool;
-    use rgroups_core::protocols::primary::Minority;
+    use rgroups_core::types::group::Minority;
 
     #[test]
     fn an_unrequested_leave_breaks_n1_unless_the_minority_must_leave() {

@@ -2,18 +2,12 @@
 //! install the same views one after the other. That nothing is lost or comes twice is C1 to C6,
 //! and D2 (`sequencer`).
 
-use super::Limit;
-use super::Violation;
-use super::tally;
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::Trace;
-use rgroups_core::ViewId;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::types::capabilities;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Trace, ViewId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one member delivered in one view.
 struct Stay {

@@ -1,23 +1,14 @@
 //! P: primary views, where the stack has PRIMARY. Never two at a time, one chain, and in the end
 //! everybody knows.
 
-use super::Limit;
-use super::Violation;
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::tally;
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
-use rgroups_core::PrimaryStatus;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
-use rgroups_core::protocols::primary::Minority;
+use crate::history::{EventKind, History, Phase};
 use rgroups_core::protocols::primary::PrimaryPolicy;
+use rgroups_core::types::group::Minority;
+use rgroups_core::{PrimaryStatus, Time, Trace, Uuid, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -412,8 +403,7 @@ mod tests {
 
     #[test]
     fn p2_follows_the_configured_policy() {
-        use PrimaryPolicy::KeepOldest;
-        use PrimaryPolicy::StaticQuorum;
+        use PrimaryPolicy::{KeepOldest, StaticQuorum};
         for (policy, quorum, next, allowed) in [
             (StaticQuorum, 2, &[B, C][..], true),
             (StaticQuorum, 3, &[B, C], false),
@@ -443,8 +433,7 @@ mod tests {
 
     #[test]
     fn only_a_static_quorum_that_needs_restarted_processes_begins_a_new_chain() {
-        use PrimaryPolicy::KeepMajority;
-        use PrimaryPolicy::StaticQuorum;
+        use PrimaryPolicy::{KeepMajority, StaticQuorum};
         let restarted = Uuid::new(7, 7);
         let first = view(3, A, &[A, B, C]);
         let second = view(4, A, &[A, B]);

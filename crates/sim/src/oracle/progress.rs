@@ -1,24 +1,14 @@
 //! B3 and B4: each side of a split gets on by itself, and no fault sets off a storm of views.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
 use super::convergence::alive_at;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::faults::by;
-use super::faults::is_within;
-use super::faults::position_after;
-use super::tally;
+use super::faults::{Faults, Kind, by, is_within, position_after};
 use super::timeliness::view_at;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
+use crate::history::{EventKind, Fact, History};
 use crate::network::Host;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
+use rgroups_core::{Time, Uuid};
 use std::collections::BTreeSet;
 
 /// Checks B3 and B4 where the conditions have times.

@@ -1,22 +1,13 @@
 //! A7 and A16: who leads. One coordinator hands over to one other, and at rest there is one.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
 use super::convergence::alive_at;
-use super::faults::Faults;
-use super::faults::by;
-use super::tally;
+use super::faults::{Faults, by};
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::View;
-use rgroups_core::ViewId;
+use rgroups_core::{Time, Trace, View, ViewId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -4,26 +4,15 @@
 //! excluded and came back; and those who go together from a view to one in which another member orders
 //! have the same part of the stream of the one that ordered before, whoever sent the messages.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::delivery;
-use super::faults::Faults;
-use super::faults::is_within;
+use super::faults::{Faults, is_within};
 use super::synchrony::sent_in;
-use super::tally;
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, delivery, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::View;
-use rgroups_core::ViewId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::{Time, Trace, View, ViewId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks D2 and D3.
@@ -233,8 +222,7 @@ fn fasting(h: &History) -> Vec<(Time, Time)> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::Duration;
-    use rgroups_core::OpResult;
+    use rgroups_core::{Duration, OpResult};
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h, &conditions()))

@@ -1,14 +1,11 @@
 //! G: stability and digests. Nothing is discarded that a member may still need.
 
-use super::Violation;
-use super::tally;
+use super::{Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
+use crate::history::{EventKind, History};
 use crate::transcript;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
 use rgroups_core::stack::query::WindowKind;
+use rgroups_core::{Trace, Uuid};
 use std::collections::BTreeMap;
 
 /// Checks G1, G2 and G3.

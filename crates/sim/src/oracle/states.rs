@@ -1,23 +1,13 @@
 //! I: calls for a state end in time, and a state and what is delivered after it are together what was
 //! multicast, each message once.
 
-use super::Limit;
-use super::Violation;
-use super::faults::Faults;
-use super::faults::by;
-use super::tally;
+use super::faults::{Faults, by};
+use super::{Limit, Violation, tally};
 use crate::cluster::StateEnded;
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::Trace;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::history::{EventKind, Fact, History, MessageId, Phase};
+use rgroups_core::{Duration, OpId, Trace};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A call for a state.
 struct Fetch<'a> {
@@ -279,16 +269,7 @@ fn disturbance(h: &History, l: Incarnation, during: std::ops::Range<usize>) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::A;
-    use super::super::made::B;
-    use super::super::made::deliver;
-    use super::super::made::id;
-    use super::super::made::names;
-    use super::super::made::phase;
-    use super::super::made::push;
-    use super::super::made::push_at;
-    use super::super::made::send;
-    use super::super::made::together;
+    use super::super::made::{A, B, deliver, id, names, phase, push, push_at, send, together};
     use super::*;
     use rgroups_core::Time;
 

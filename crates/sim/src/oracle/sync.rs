@@ -1,29 +1,15 @@
 //! H: synchronous sends end in time, say who has what, and it is true.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
-use super::faults::Faults;
-use super::faults::is_within;
-use super::tally;
+use super::faults::{Faults, is_within};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::stack::app::SyncEnd;
-use rgroups_core::stack::app::SyncOutcome;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::history::{EventKind, History, MessageId, Phase};
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::{Duration, OpResult, SyncLevel, Time, Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A call, whether it ended or not.

@@ -4,28 +4,16 @@
 //! The event is checked too, as `C11b/event`: it is a violation unless deliveries differed or a
 //! documented limit applied. Every synchronous view change counts as a case.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::convergence::alive_at;
 use super::faults::Faults;
-use super::tails::NEARLY_A_SECOND;
-use super::tails::waited_since;
-use super::tails::was_unreachable;
-use super::tally;
+use super::tails::{NEARLY_A_SECOND, waited_since, was_unreachable};
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::Trace;
-use rgroups_core::View;
-use rgroups_core::ViewId;
+use crate::history::{EventKind, Fact, History, MessageId, Phase};
 use rgroups_core::types::capabilities;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Trace, View, ViewId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -287,11 +275,7 @@ fn difference(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::conditions;
-    use super::super::made::deliver;
-    use super::super::made::names;
-    use super::super::made::push;
-    use super::super::made::send;
+    use super::super::made::{conditions, deliver, names, push, send};
     use super::*;
     use crate::network::Host;
     use rgroups_core::Uuid;

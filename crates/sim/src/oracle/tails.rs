@@ -5,29 +5,15 @@
 //! documented limit applied. Every removal counts as a case, with or without the event, so the
 //! exempted share is the share of removals in which a false event would be accepted.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::tally;
+use super::faults::{Faults, Kind};
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
+use crate::history::{EventKind, Fact, History, MessageId};
 use crate::network::Host;
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
 use rgroups_core::types::capabilities;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Duration, OpResult, Time, Trace, Uuid, View, ViewId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One member's step from a view to the next.
@@ -678,19 +664,9 @@ fn delivered(h: &History, p: &Passage, s: Uuid) -> BTreeSet<MessageId> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::A;
-    use super::super::made::B;
-    use super::super::made::C;
-    use super::super::made::deliver;
-    use super::super::made::id;
-    use super::super::made::install;
-    use super::super::made::names;
-    use super::super::made::now;
-    use super::super::made::push;
-    use super::super::made::push_at;
-    use super::super::made::send;
-    use super::super::made::together;
-    use super::super::made::view;
+    use super::super::made::{
+        A, B, C, deliver, id, install, names, now, push, push_at, send, together, view,
+    };
     use super::*;
 
     /// A sends one message and is gone; B has it, and C if `both`. C is frozen for a while, or does

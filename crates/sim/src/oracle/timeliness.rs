@@ -1,26 +1,14 @@
 //! A13 and A15: what must happen to the membership within some time. Who has failed is out of all
 //! views, who wants in is in.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
-use super::faults::Faults;
-use super::faults::Kind;
-use super::faults::Span;
-use super::faults::by;
-use super::faults::is_within;
-use super::faults::position_after;
+use super::faults::{Faults, Kind, Span, by, is_within, position_after};
 use super::roles::role_at;
-use super::tally;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
+use crate::history::{EventKind, History};
 use crate::transcript;
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::View;
+use rgroups_core::{Duration, Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -7,18 +7,10 @@
 use super::Limit;
 use crate::cluster::StateEnded;
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::OpId;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
+use crate::history::{EventKind, Fact, History, MessageId};
+use rgroups_core::{OpId, Trace, Uuid, View, ViewId};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 

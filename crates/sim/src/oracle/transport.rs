@@ -1,11 +1,8 @@
 //! M3 and M4: what the transport keeps. One connection for each pair, and nothing of strangers.
 
-use super::Violation;
 use super::faults::by;
-use super::tally;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
+use super::{Violation, tally};
+use crate::history::{EventKind, Fact, History};
 
 /// Checks M3 and M4 in what was sampled at rest.
 #[must_use]

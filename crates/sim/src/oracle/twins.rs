@@ -1,16 +1,12 @@
 //! C17 and O1: two runs of one seed, compared. The same stack gives the same run; another packaging
 //! (smaller packets, messages cut into more parts) gives other runs with the same deliveries.
 
-use super::Violation;
-use super::tally;
 use super::transfers::Transfers;
+use super::{Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::OpResult;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// O1: the hashes of the transcripts of the same seed, run twice.
 #[must_use]

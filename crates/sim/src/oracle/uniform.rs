@@ -1,19 +1,12 @@
 //! D4: in uniform order, what a member delivers every other member of its view has. So each of them delivers
 //! it too, unless it ends in that view: also if the first one dies, and whichever side of a split they are on.
 
-use super::Limit;
-use super::Violation;
-use super::tally;
-use super::transfers::Transfers;
-use super::transfers::Views;
-use super::transfers::in_stack_order;
+use super::transfers::{Transfers, Views, in_stack_order};
+use super::{Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::ViewId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks D4.
 #[must_use]

@@ -2,29 +2,16 @@
 //! a transferred state. It arrives within ten rounds of retransmission after the last fault, wait for
 //! credit or state transfer that could delay it, and in any case before the run is at rest.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
 use super::bounds::Bounds;
-use super::delivery::Course;
-use super::delivery::violation;
-use super::faults::Faults;
-use super::faults::is_within;
-use super::faults::position_after;
-use super::tally;
+use super::delivery::{Course, violation};
+use super::faults::{Faults, is_within, position_after};
 use super::timeliness::TAIL_REPAIR;
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::protocols::primary::Minority;
+use crate::history::{EventKind, History, MessageId, Phase};
+use rgroups_core::types::group::Minority;
+use rgroups_core::{Duration, Time, Trace, Uuid, View};
 use std::collections::BTreeMap;
 
 /// A line of this member waited for credit.

@@ -1,19 +1,11 @@
 //! A: views. What every member may rely on about the views that it and others install.
 
-use super::Violation;
-use super::is_after;
-use super::tally;
+use super::{Violation, is_after, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{EventKind, History, Phase};
 use crate::transcript;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::ViewId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Trace, Uuid, View, ViewId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks A1 to A6, A8, A9 and A11.

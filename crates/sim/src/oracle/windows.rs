@@ -1,21 +1,12 @@
 //! F in stacks with windows (NAKACK4, UNICAST4): what waits for acknowledgements and what waits for
 //! the application both stay below the size of a window.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::Windows;
-use super::exclusions;
 use super::faults::Faults;
-use super::tally;
+use super::{Conditions, Limit, Violation, Windows, exclusions, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::stack::query::WindowGauge;
-use rgroups_core::stack::query::WindowKind;
+use crate::history::{EventKind, History};
+use rgroups_core::stack::query::{WindowGauge, WindowKind};
+use rgroups_core::{Time, Trace, Uuid};
 
 /// Messages of the membership, which never wait for room, in one window.
 const CONTROL_MESSAGES: u64 = 64;

@@ -1,28 +1,15 @@
 //! C12 to C16: what goes over the wire. No number without a message, nothing when all is quiet, few
 //! repetitions, no request for what cannot be had, no packet that is too large.
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::faults::Faults;
-use super::faults::by;
-use super::tally;
+use super::faults::{Faults, by};
 use super::transfers::Transfers;
+use super::{Conditions, Limit, Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use crate::history::Phase;
-use rgroups_core::DropReason;
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
+use crate::history::{EventKind, History, MessageId, Phase};
 use rgroups_core::stack::app::OpResult;
 use rgroups_core::stack::query::WindowKind;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{DropReason, Duration, Time, Trace, Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks C12 to C16.
 #[must_use]
@@ -329,7 +316,7 @@ fn packets(h: &History) -> Vec<Violation> {
 mod tests {
     use super::super::made::*;
     use super::*;
-    use rgroups_core::stack::app::SendRefusal;
+    use rgroups_core::types::send::SendRefusal;
 
     fn found(h: &History) -> Vec<&'static str> {
         names(&check(h, &conditions()))

@@ -4,16 +4,11 @@
 
 use super::parse::Words;
 use crate::cluster::Cluster;
-use crate::history::EventKind;
-use crate::history::Fact;
+use crate::history::{EventKind, Fact};
 use crate::swarm::is_one_group;
 use crate::transcript;
-use rgroups_core::Duration;
-use rgroups_core::Pool;
-use rgroups_core::Query;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
 use rgroups_core::stack::query::WindowKind;
+use rgroups_core::{Duration, Pool, Query, Trace, Uuid};
 
 /// A condition, and how long it may take to come true.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -245,12 +240,7 @@ fn views(c: &Cluster, node: &str) -> usize {
 fn held_bytes(c: &Cluster, node: &str) -> u64 {
     let Some(node) = c.node(node) else { return 0 };
     let answers = node.stack().ask_all(|reply| Query::Windows(reply));
-    let bytes = answers.into_iter().map(|a| match a {
-        list => {
-            list.iter().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum()
-        }
-    });
-    bytes.sum()
+    answers.iter().flatten().filter(|g| g.kind == WindowKind::Multicast).map(|g| g.bytes).sum()
 }
 
 /// Accounts between running nodes whose parts do not add up to the maximum.

@@ -22,29 +22,17 @@ mod report;
 
 pub(crate) use parse::Words;
 
-use crate::cluster::Appetite;
-use crate::cluster::Cluster;
-use crate::cluster::Outgoing;
-use crate::cluster::Settings;
-use crate::cluster::transport_addresses;
-use crate::filter::Action;
-use crate::filter::Pattern;
-use crate::filter::Rule;
+use crate::cluster::{Appetite, Cluster, Outgoing, Settings, transport_addresses};
+use crate::filter::{Action, Pattern, Rule};
 use crate::network::Link;
+use crate::oracle;
 use crate::oracle::Conditions;
-use crate::oracle::{self};
-use parse::Diet;
-use parse::Line;
-use parse::NodeVerb;
-use parse::RuleLine;
-use parse::SendLine;
-use rgroups_core::Duration;
-use rgroups_core::SyncLevel;
+use parse::{Diet, Line, NodeVerb, RuleLine, SendLine};
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::frag::Frag2Config;
-use rgroups_core::stack::app::AckOptions;
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::attributes::ByteSize;
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
 use std::path::Path;
 
@@ -67,7 +55,7 @@ struct Source {
 pub struct Failure {
     /// The line of the file, from 1.
     pub line: usize,
-    /// EventKind is wrong.
+    /// What is wrong.
     pub text: String,
 }
 
@@ -80,7 +68,7 @@ impl fmt::Display for Failure {
 /// A scenario after its run.
 #[derive(Clone, Debug)]
 pub struct Ran {
-    /// EventKind is wrong, in order; empty if all is well.
+    /// What is wrong, in order; empty if all is well.
     pub failures: Vec<Failure>,
     /// The file as it would be right: same commands, transcript as it happened.
     pub rewritten: String,

@@ -2,12 +2,9 @@
 //! times, so that a change of no importance changes nothing here.
 
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
+use crate::history::{EventKind, Fact, History};
 use crate::transcript;
-use rgroups_core::OpResult;
-use rgroups_core::Trace;
+use rgroups_core::{OpResult, Trace};
 use std::collections::BTreeMap;
 
 /// The significant facts among `facts[from..]`: per node in order of names what happened to it,

@@ -32,11 +32,13 @@ pub enum Feature {
     Payloads,
     /// [`Task::cascades`].
     Cascades,
+    /// [`Task::names`].
+    Names,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Feature; 13] = [
+    pub const ALL: [Feature; 14] = [
         Feature::Sends,
         Feature::Primary,
         Feature::Vsync,
@@ -50,6 +52,7 @@ impl Feature {
         Feature::Flags,
         Feature::Payloads,
         Feature::Cascades,
+        Feature::Names,
     ];
 
     /// Its name on the command line and in saved scenarios.
@@ -69,6 +72,7 @@ impl Feature {
             Feature::Flags => "flags",
             Feature::Payloads => "payloads",
             Feature::Cascades => "cascades",
+            Feature::Names => "names",
         }
     }
 }
@@ -105,6 +109,7 @@ impl Task {
             Feature::Flags => &mut self.flags,
             Feature::Payloads => &mut self.payloads,
             Feature::Cascades => &mut self.cascades,
+            Feature::Names => &mut self.names,
         }
     }
 }

@@ -1,14 +1,9 @@
 //! Chooses the task of each seed.
 
-use super::Configuration;
-use super::Feature;
-use super::Profile;
-use super::Stack;
-use super::Task;
-use super::Transport;
+use super::{Configuration, Feature, Profile, Stack, Task, Transport};
 use rgroups_core::Rng;
-use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::primary::PrimaryPolicy;
+use rgroups_core::types::group::Minority;
 use std::collections::BTreeMap;
 
 /// Maps seeds to tasks.
@@ -68,7 +63,9 @@ fn share(feature: Feature) -> f64 {
     match feature {
         Feature::Flags | Feature::Payloads => 0.5,
         Feature::Sends | Feature::Vsync | Feature::Order => 0.4,
-        Feature::Calls | Feature::States | Feature::Rows | Feature::Cascades => 0.25,
+        Feature::Calls | Feature::States | Feature::Rows | Feature::Cascades | Feature::Names => {
+            0.25
+        }
         Feature::Primary | Feature::Counters | Feature::Locks | Feature::Maps => 0.15,
     }
 }
@@ -120,13 +117,15 @@ impl Generator {
         let mut task = Task::new(pick(rng, &Profile::ALL), pick(rng, &MEMBERS));
         let windows = rng.chance(0.4) && self.features.get(&Feature::Vsync) != Some(&true);
         task.stack = self.stack.unwrap_or(if windows { Stack::Windows } else { Stack::Credits });
-        for feature in Feature::ALL {
+        for feature in Feature::ALL.into_iter().filter(|f| *f != Feature::Names) {
             *task.switch(feature) = rng.chance(share(feature)) && self.allows(feature, task.stack);
         }
         use Minority::*;
         use PrimaryPolicy::*;
         task.policy = pick(rng, &[KeepMajority, KeepMajority, StaticQuorum, KeepOldest]);
         task.minority = pick(rng, &[Report, Report, Refuse, Leave]);
+        // Drawn last, so that the other choices of a seed do not depend on it.
+        task.names = rng.chance(share(Feature::Names));
         task
     }
 }

@@ -12,32 +12,20 @@ mod run;
 mod saved;
 mod shrink;
 
-pub use draw::Action;
-pub use draw::Configuration;
-pub use draw::Workload;
+pub use draw::{Action, Configuration, Workload};
 pub use feature::Feature;
-pub use generator::Generator;
-pub use generator::Tasks;
-pub use plan::Stack;
-pub use plan::Transport;
-pub use pool::Summary;
-pub use pool::run;
-pub use run::Outcome;
-pub use run::Stats;
+pub use generator::{Generator, Tasks};
+pub use plan::{Stack, Transport};
+pub use pool::{Summary, run};
 pub(crate) use run::is_one_group;
-pub use run::packing_changes_nothing;
-pub use run::replay;
-pub use run::run_configuration;
-pub use run::run_seed;
+pub use run::{Outcome, Stats, packing_changes_nothing, replay, run_configuration, run_seed};
 pub use saved::attribute;
 
-pub use shrink::Selection;
-pub use shrink::Shrunk;
-pub use shrink::shrink;
+pub use shrink::{Selection, Shrunk, shrink};
 
-use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::primary::PrimaryPolicy;
 use rgroups_core::types::attributes::AttrValue;
+use rgroups_core::types::group::Minority;
 use std::fmt;
 use std::str::FromStr;
 
@@ -71,7 +59,7 @@ pub enum Profile {
     Apart,
     /// A quiet network on which random bytes and packets of another cluster arrive. Nobody may be
     /// suspected.
-    ForeignTrafficLog,
+    Strangers,
 }
 
 impl Profile {
@@ -89,7 +77,7 @@ impl Profile {
         Profile::Frozen,
         Profile::Star,
         Profile::Apart,
-        Profile::ForeignTrafficLog,
+        Profile::Strangers,
     ];
 
     /// The profiles that a list of names stands for, separated by commas. `sends` is one name for
@@ -127,7 +115,7 @@ impl Profile {
             Profile::Frozen => "frozen",
             Profile::Star => "star",
             Profile::Apart => "apart",
-            Profile::ForeignTrafficLog => "strangers",
+            Profile::Strangers => "strangers",
         }
     }
 }
@@ -192,6 +180,8 @@ pub struct Task {
     pub payloads: bool,
     /// Faults come in a burst: several members depart together, or many one-way cuts begin together.
     pub cascades: bool,
+    /// TCPPING lists its hosts by name, so discovery goes through a provider.
+    pub names: bool,
     /// A deliberately wrong protocol, by name (feature `mutants`).
     pub mutant: Option<String>,
 }
@@ -217,6 +207,7 @@ impl Task {
             flags: false,
             payloads: false,
             cascades: false,
+            names: false,
             transport: None,
             uniform: None,
             policy: PrimaryPolicy::default(),

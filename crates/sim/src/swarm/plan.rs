@@ -3,18 +3,18 @@
 
 use super::Configuration;
 use crate::cluster::transport_addresses;
+use crate::discovery::named_endpoint;
+use crate::network::Host;
 use crate::oracle::Windows;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::protocols::primary::Minority;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
 use rgroups_core::protocols::state::StateConfig;
 use rgroups_core::services::counter::CounterConfig;
 use rgroups_core::services::lock::LockConfig;
-use rgroups_core::types::attributes::AttrValue;
-use rgroups_core::types::attributes::ByteSize;
+use rgroups_core::types::attributes::{AttrValue, ByteSize};
+use rgroups_core::types::group::Minority;
+use rgroups_core::{Duration, Rng};
 use std::str::FromStr;
 
 /// How nodes reach each other.
@@ -238,6 +238,10 @@ impl Configuration {
     pub fn plan(&self) -> StackPlan {
         let task = &self.task;
         let mut plan = self.tuning.plan(task.members);
+        if task.names && plan.find("TCPPING").is_some() {
+            let hosts: Vec<_> = (0..task.members).map(|i| named_endpoint(Host(i))).collect();
+            plan = plan.with("TCPPING", "initial_hosts", &hosts.show());
+        }
         if task.has_primary() {
             let minority = if task.maps { Minority::Refuse } else { task.minority };
             plan = plan

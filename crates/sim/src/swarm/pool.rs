@@ -1,17 +1,12 @@
 //! Many seeds on several threads. Each seed's simulation is single-threaded and knows nothing of
 //! the others.
 
-use super::Outcome;
-use super::Stats;
-use super::Tasks;
-use super::run_seed;
+use super::{Outcome, Stats, Tasks, run_seed};
 use crate::coverage::Coverage;
 use crate::oracle::tally::Tally;
 use std::ops::Range;
-use std::sync::Mutex;
-use std::sync::PoisonError;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// What a range of seeds came to.
 #[derive(Clone, Debug, Default)]

@@ -1,41 +1,21 @@
 //! Executing a configuration, phase by phase.
 
-use super::Profile;
-use super::Task;
-use super::draw::Action;
-use super::draw::COUNTERS;
-use super::draw::Configuration;
-use super::draw::KEYS;
-use super::draw::LOCKS;
-use super::draw::max_nesting;
-use super::plan::FAILURE_TIMEOUT;
-use super::plan::HEARTBEAT;
-use super::plan::MERGE_INTERVAL;
-use super::plan::STABLE_INTERVAL;
-use super::plan::VERIFICATION;
-use crate::cluster::Cluster;
-use crate::cluster::Errand;
-use crate::cluster::Outcall;
-use crate::cluster::Outgoing;
-use crate::cluster::Settings;
+use super::draw::{Action, COUNTERS, Configuration, KEYS, LOCKS, max_nesting};
+use super::plan::{FAILURE_TIMEOUT, HEARTBEAT, MERGE_INTERVAL, STABLE_INTERVAL, VERIFICATION};
+use super::{Profile, Task};
+use crate::cluster::{Cluster, Errand, Outcall, Outgoing, Settings};
 use crate::coverage::Coverage;
-use crate::history::EventKind;
-use crate::history::MessageId;
-use crate::history::Phase;
+use crate::history::{EventKind, MessageId, Phase};
 use crate::network::Link;
-use crate::oracle::Conditions;
-use crate::oracle::Violation;
+use crate::oracle;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::tally::Tally;
-use crate::oracle::tally::{self};
-use crate::oracle::twins;
-use crate::oracle::{self};
-use rgroups_core::Duration;
-use rgroups_core::Uuid;
+use crate::oracle::{Conditions, Violation, tally, twins};
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
 use rgroups_core::wire::Value;
+use rgroups_core::{Duration, Uuid};
 use std::collections::BTreeSet;
 
 /// What a seed came to.
@@ -157,7 +137,7 @@ fn conditions(c: &Configuration) -> Conditions {
         largest_message: c.largest.max(final_size(c)) as u64 + 200,
         frag_size: c.tuning.frag_size,
         members: c.task.members as u64,
-        calm: matches!(c.task.profile, Profile::Lan | Profile::ForeignTrafficLog),
+        calm: matches!(c.task.profile, Profile::Lan | Profile::Strangers),
         loss: c.link.loss,
         duplication: c.link.duplication > 0.0,
         flow_control: c.tuning.windows.is_none(),

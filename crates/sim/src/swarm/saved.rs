@@ -3,15 +3,9 @@
 //! One setting per line, then one event per line behind its time. `#` begins a comment. Settings
 //! that are left out have their defaults.
 
-use super::Configuration;
-use super::Feature;
-use super::Profile;
-use super::Stack;
-use super::Task;
-use super::action::Seconds;
-use super::action::seconds;
-use super::node_name;
+use super::action::{Seconds, seconds};
 use super::plan::Tuning;
+use super::{Configuration, Feature, Profile, Stack, Task, node_name};
 use crate::network::Link;
 use crate::oracle::Windows;
 use crate::script::Words;
@@ -166,8 +160,7 @@ pub fn attribute<T: AttrValue>(text: &str) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swarm::Generator;
-    use crate::swarm::Tasks;
+    use crate::swarm::{Generator, Tasks};
 
     #[test]
     fn a_saved_configuration_is_read_back_unchanged() {

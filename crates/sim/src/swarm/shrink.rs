@@ -3,12 +3,10 @@
 //! what is left is a short script that fails as the seed does, and is replayed by the numbers of its
 //! lines.
 
-use super::Task;
 use super::action::Seconds;
-use super::draw::Action;
-use super::draw::Configuration;
-use super::node_name;
+use super::draw::{Action, Configuration};
 use super::run::run_configuration;
+use super::{Task, node_name};
 use crate::network::Link;
 use crate::oracle::Violation;
 use rgroups_core::Duration;

@@ -1,28 +1,16 @@
 //! An acknowledgement or a flush covers every earlier reliable message, whichever path it took.
 
-use rgroups_core::Command;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app::SyncEnd;
-use rgroups_core::stack::app::SyncOutcome;
-use rgroups_core::stack::app::{self};
-use rgroups_core::wire::Body;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::{self};
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::transport_addresses;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::Fact;
-use rgroups_sim::history::MessageId;
+use rgroups_core::stack::app::{SyncEnd, SyncOutcome};
+use rgroups_core::types::send;
+use rgroups_core::wire::{Body, Flags};
+use rgroups_core::{Command, Duration, OpId, OpResult, SyncLevel, wire};
+use rgroups_sim::cluster::{Appetite, transport_addresses};
+use rgroups_sim::history::{EventKind, Fact, MessageId};
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -51,7 +39,7 @@ fn multicast(oob: bool, size: usize) -> Outgoing {
 }
 
 fn waited(message: Outgoing) -> Outgoing {
-    let sync = app::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+    let sync = send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
     Outgoing { sync: Some(sync), ..message }
 }
 
@@ -208,7 +196,7 @@ fn a_stopped_member_bounds_the_no_fc_messages_that_are_accepted() {
                 let message = message.with_flags(Flags::NO_FC);
                 let op = Some(OpId(2_000_000 + n));
                 let send =
-                    app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
+                    send::SendRequest { op, message, try_only: false, deadline: None, sync: None };
                 c.command("B", Command::Send(send));
             }
             c.run_for(2 * SECOND);

@@ -1,19 +1,12 @@
 //! Rules of behaviour that no other test shows: flags in any mix, senders that come back, slow hosts.
 
 use rgroups_core::plan::StackPlan;
-use rgroups_core::stack::app::AckOptions;
+use rgroups_core::types::send::AckOptions;
 
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::SyncLevel;
-use rgroups_core::stack::query::Query;
-use rgroups_core::stack::query::WindowKind;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Outgoing;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::stack::query::{Query, WindowKind};
+use rgroups_core::{Duration, Rng, SyncLevel};
+use rgroups_sim::cluster::{Appetite, Cluster, Outgoing, Settings};
+use rgroups_sim::history::{EventKind, MessageId};
 
 const NAMES: [&str; 3] = ["A", "B", "C"];
 const SECOND: Duration = Duration::from_secs(1);

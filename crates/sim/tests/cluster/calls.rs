@@ -1,23 +1,14 @@
 //! Calls of methods while members crash, hang, part and come together again: every call ends by its
 //! deadline, with a status for every target that agrees with what happened there.
 
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::services::rpc::MemberResponse;
-use rgroups_core::services::rpc::Status;
-use rgroups_core::services::rpc::Wait;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Handling;
-use rgroups_sim::cluster::Settings;
+use rgroups_core::services::rpc::{MemberResponse, Status, Wait};
+use rgroups_core::{Duration, OpId, Time, Uuid};
+use rgroups_sim::cluster::{Cluster, Handling, Settings};
 use rgroups_sim::connections::Incarnation;
-use rgroups_sim::history::EventKind;
+use rgroups_sim::history::{CallEnd, EventKind};
 use rgroups_sim::network::Link;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WITHIN: Duration = Duration::from_secs(2);
@@ -64,7 +55,7 @@ fn everybody_calls(c: &mut Cluster, how_long: Duration) {
 struct Made {
     by: Incarnation,
     at: Time,
-    ended: Option<(Time, OpResult)>,
+    ended: Option<(Time, CallEnd)>,
 }
 
 /// Reads the history: all calls, and who carried out which how often.
@@ -94,7 +85,7 @@ fn read(c: &Cluster) -> (BTreeMap<OpId, Made>, BTreeMap<(OpId, Uuid), usize>) {
 
 fn rows(made: &Made) -> &[MemberResponse] {
     match &made.ended {
-        Some((_, OpResult::Called(outcome))) => &outcome.rows,
+        Some((_, Ok(outcome))) => &outcome.rows,
         Some((_, other)) => panic!("{other:?}"),
         None => &[],
     }

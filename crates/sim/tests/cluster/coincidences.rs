@@ -1,24 +1,15 @@
 //! Things that happen at the same time and that swarms found to go wrong, each made to happen on purpose:
 //! a seed stands for another run as soon as any protocol changes.
 
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app::AckOptions;
 use rgroups_core::stack::app::StateEnd;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::StateEnded;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
+use rgroups_sim::cluster::{Appetite, StateEnded};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(50);

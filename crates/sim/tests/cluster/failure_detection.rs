@@ -1,16 +1,10 @@
 //! Failure detection that does not lie: a member that is late, or that one path does not reach, is
 //! not taken for dead, and whoever is excluded was accused by somebody of something.
 
-use rgroups_core::Duration;
-use rgroups_core::Evidence;
-use rgroups_core::Rng;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::cluster::transport_addresses;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::Fact;
+use rgroups_core::{Duration, Evidence, Rng, Trace};
+use rgroups_sim::cluster::{Cluster, Settings, transport_addresses};
+use rgroups_sim::history::{EventKind, Fact};
 use rgroups_sim::network::Link;
 
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];

@@ -2,10 +2,8 @@
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
 use rgroups_sim::cluster::transport_addresses;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const MEMBERS: [&str; 3] = ["A", "B", "C"];
 const MINUTES: u64 = 10;

@@ -2,9 +2,8 @@
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Settings;
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Settings};
 
 /// How many seeds run; `RGROUPS_JOIN_SEEDS` runs more.
 fn seeds() -> u64 {

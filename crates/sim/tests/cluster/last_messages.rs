@@ -3,12 +3,10 @@
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
 use rgroups_sim::cluster::Appetite;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const NAMES: [&str; 3] = ["A", "B", "C"];
 

@@ -1,13 +1,11 @@
 //! Members that leave at the same time, in every order, know that they are out.
 
-use rgroups_core::Duration;
-use rgroups_core::Rng;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Settings;
+use rgroups_core::{Duration, Rng};
 use rgroups_sim::cluster::transport_addresses;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Settings};
 
 /// How many seeds a case runs; `RGROUPS_LEAVE_SEEDS` runs more.
 fn seeds() -> u64 {

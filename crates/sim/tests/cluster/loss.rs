@@ -2,14 +2,10 @@
 
 use rgroups_core::Duration;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const MS: Duration = Duration::from_millis(1);
 

@@ -6,6 +6,7 @@ mod acknowledgements;
 mod behaviours;
 mod calls;
 mod coincidences;
+mod discovery;
 mod failure_detection;
 mod idle;
 mod joining;

@@ -1,19 +1,14 @@
 //! A map that all members share, in total order: copies stay equal and races have one winner while the
 //! sequencer dies, members join and the group splits and merges.
 
-use rgroups_core::Duration;
-use rgroups_core::Uuid;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::services::map::Change;
-use rgroups_core::services::map::surviving_part;
+use rgroups_core::services::map::{Change, surviving_part};
 use rgroups_core::wire::Value;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MapEnd;
-use rgroups_sim::history::MapFact;
+use rgroups_core::{Duration, Uuid};
+use rgroups_sim::cluster::{Cluster, Settings};
+use rgroups_sim::history::{EventKind, MapEnd, MapFact};
 use rgroups_sim::network::Link;
 
 const SECOND: Duration = Duration::from_secs(1);

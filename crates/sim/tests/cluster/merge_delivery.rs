@@ -1,23 +1,14 @@
 //! What members deliver around a merge, and what they are told when their deliveries differ.
 
-use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::stack::app;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::Provision;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::types::send;
+use rgroups_core::{Duration, OpResult, SyncLevel, Trace};
+use rgroups_sim::cluster::{Appetite, Provision};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -354,9 +345,7 @@ enum SkippedSender {
 
 #[test]
 fn a_member_that_delivers_the_messages_of_a_skipped_view_late_is_told() {
-    use SkippedSender::Joiner;
-    use SkippedSender::Member;
-    use SkippedSender::Nobody;
+    use SkippedSender::{Joiner, Member, Nobody};
     let udp = tuned(StackPlan::udp());
     let (order, vsync) = (ordered(udp.clone()), synchronous(udp));
     let mut wrong = Vec::new();
@@ -435,7 +424,8 @@ fn a_large_message_that_ends_around_a_merge_is_delivered_whole_or_not_acknowledg
                 let case = format!("{stack}, to {to:?}, {after_merge:?} ms");
                 let mut c = group(1, plan.clone(), &ALL);
                 c.appetite("B", Appetite::Nothing);
-                let sync = app::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
+                let sync =
+                    send::AckOptions { level: SyncLevel::OnDeliver, timeout: None, to: None };
                 send(&mut c, "C", to, 5_000);
                 let large = Outgoing { sync: Some(sync), ..Outgoing::new(to, LARGE) };
                 let message = c.send("C", &large).expect("running");

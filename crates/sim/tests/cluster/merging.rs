@@ -1,14 +1,9 @@
 //! Merges of which a part dies.
 
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_core::{Duration, Rng, Trace};
+use rgroups_sim::cluster::{Cluster, Settings};
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::oracle::views;
 

@@ -1,17 +1,12 @@
 //! Locks and counters in heavy use while one coordinator after the other dies.
 
 use rgroups_core::Duration;
-use rgroups_core::OpResult;
-use rgroups_core::plan::ProtocolConfig;
-use rgroups_core::plan::StackPlan;
-use rgroups_core::services::counter::CounterAction;
-use rgroups_core::services::counter::CounterConfig;
+use rgroups_core::plan::{ProtocolConfig, StackPlan};
+use rgroups_core::services::counter::{CounterAction, CounterConfig};
 use rgroups_core::services::lock::LockConfig;
-use rgroups_sim::Cluster;
-use rgroups_sim::Settings;
-use rgroups_sim::history::EventKind;
+use rgroups_sim::history::{EventKind, UseEnd};
 use rgroups_sim::network::Link;
-use rgroups_sim::oracle;
+use rgroups_sim::{Cluster, Settings, oracle};
 
 const MS: Duration = Duration::from_millis(1);
 const NAMES: [&str; 3] = ["A", "B", "C"];
@@ -40,7 +35,7 @@ fn while_coordinators_die(
     c
 }
 
-fn ends(c: &Cluster) -> impl Iterator<Item = &OpResult> {
+fn ends(c: &Cluster) -> impl Iterator<Item = &UseEnd> {
     c.history().facts.iter().filter_map(|f| match &f.what {
         EventKind::Used(_, how) => Some(how),
         _ => None,
@@ -52,7 +47,7 @@ fn short_waits_on_slow_links_leave_no_lock_behind_while_keepers_die() {
     let mut c = while_coordinators_die(LockConfig::default(), |c, by| {
         c.lock(by, "door", 50 * MS, 5 * MS);
     });
-    let had = |end: &&OpResult| matches!(end, OpResult::Locked(Ok(_)));
+    let had = |end: &&UseEnd| matches!(end, UseEnd::Locked(Ok(_)));
     let before = ends(&c).filter(had).count();
     assert!((50..950).contains(&before), "grants and deadlines are to race: {before} of 1,000");
     c.lock("A", "door", Duration::ZERO, MS);
@@ -66,8 +61,8 @@ fn every_increment_counts_once_while_coordinators_die() {
     let c = while_coordinators_die(CounterConfig::default(), |c, by| {
         c.count(by, "visits", CounterAction::AddAndGet(1), 10_000 * MS);
     });
-    let number = |end: &OpResult| match end {
-        OpResult::Counted(Ok(n)) => *n,
+    let number = |end: &UseEnd| match end {
+        UseEnd::Counted(Ok(n)) => *n,
         other => panic!("{other:?}"),
     };
     let mut numbers: Vec<i64> = ends(&c).map(number).collect();

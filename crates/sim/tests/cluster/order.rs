@@ -1,14 +1,10 @@
 //! Total order over whole stacks: the sequencer goes at every point of a burst; and the uniform level.
 
-use rgroups_core::Duration;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::{Duration, Trace};
+use rgroups_sim::history::{EventKind, MessageId};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,20 +1,14 @@
 //! Every way in which five members can be split in two, whole or in one direction, with a member that
 //! dies meanwhile: one view again within 15 s of the healing, never two primary views, and no oracle
-//! finds anything. Prints the table; `RGROUPS_WRITE_TABLE=1` writes it to docs/partition-matrix.md.
+//! finds anything. Prints the table; `RGROUPS_WRITE_TABLE=1` writes it to docs/reference/partition-matrix.md.
 
-use rgroups_core::Duration;
-use rgroups_core::PrimaryStatus;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::primary::PrimaryConfig;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Outgoing;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::cluster::transport_addresses;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::Phase;
+use rgroups_core::{Duration, PrimaryStatus, Trace};
+use rgroups_sim::cluster::{Cluster, Outgoing, Settings, transport_addresses};
+use rgroups_sim::history::{EventKind, Phase};
+use rgroups_sim::oracle;
 use rgroups_sim::oracle::Conditions;
-use rgroups_sim::oracle::{self};
 use std::fmt::Write as _;
 
 const NAMES: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -239,7 +233,7 @@ fn every_split_of_five_members_heals_with_one_primary_view_at_most() {
     println!("{udp}\n{tcp}");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     if std::env::var_os("RGROUPS_WRITE_TABLE").is_some() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/partition-matrix.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/partition-matrix.md");
         let text = format!("{INTRODUCTION}\n{udp}\n{tcp}");
         std::fs::write(path, text).expect("docs is writable");
     }

@@ -1,7 +1,7 @@
-//! Replays the swarm failures saved in `regressions/`. See `docs/simulator.md`.
+//! Replays the swarm failures saved in `regressions/`. See `docs/internals/simulator.md`.
 
+use rgroups_sim::swarm;
 use rgroups_sim::swarm::Configuration;
-use rgroups_sim::swarm::{self};
 use std::collections::BTreeSet;
 use std::path::Path;
 

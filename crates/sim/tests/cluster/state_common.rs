@@ -1,12 +1,8 @@
 //! What the tests of state transfer have in common: groups whose applications keep every multicast.
 
-use rgroups_core::Duration;
-use rgroups_core::Uuid;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Outgoing;
-use rgroups_sim::cluster::Settings;
-use rgroups_sim::cluster::StateEnded;
+use rgroups_core::{Duration, Uuid};
+use rgroups_sim::cluster::{Cluster, Outgoing, Settings, StateEnded};
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
 use std::collections::BTreeMap;

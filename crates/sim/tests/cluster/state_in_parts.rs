@@ -4,22 +4,11 @@ use crate::state_common;
 
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::state::StateConfig;
-use rgroups_core::stack::app::StateEnd;
-use rgroups_core::stack::app::StateOutcome;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Provision;
-use rgroups_sim::cluster::StateEnded;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_core::stack::app::{StateEnd, StateOutcome};
+use rgroups_sim::cluster::{Appetite, Cluster, Provision, StateEnded};
+use rgroups_sim::filter::{Action, Pattern, Rule};
 use rgroups_sim::network::Link;
-use state_common::SECOND;
-use state_common::all_know_the_same;
-use state_common::ends;
-use state_common::id;
-use state_common::ms;
-use state_common::traffic;
+use state_common::{SECOND, all_know_the_same, ends, id, ms, traffic};
 
 /// A window of 20 parts; states are several hundred parts large.
 fn plan() -> StackPlan {

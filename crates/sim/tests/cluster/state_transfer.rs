@@ -2,33 +2,16 @@
 
 use crate::state_common;
 
-use rgroups_core::OpResult;
-use rgroups_core::SyncLevel;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
 use rgroups_core::protocols::sequencer::SequencerConfig;
-use rgroups_core::services::rpc::Failure;
-use rgroups_core::services::rpc::Status;
-use rgroups_core::services::rpc::Wait;
-use rgroups_core::stack::app::AckOptions;
-use rgroups_core::stack::app::StateEnd;
-use rgroups_core::stack::app::StateOutcome;
-use rgroups_sim::cluster::Appetite;
-use rgroups_sim::cluster::Cluster;
-use rgroups_sim::cluster::Handling;
-use rgroups_sim::cluster::Outgoing;
-use rgroups_sim::cluster::Provision;
-use rgroups_sim::cluster::StateEnded;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::services::rpc::{Failure, Status, Wait};
+use rgroups_core::stack::app::{StateEnd, StateOutcome};
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{OpResult, SyncLevel, Trace};
+use rgroups_sim::cluster::{Appetite, Cluster, Handling, Outgoing, Provision, StateEnded};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
-use state_common::SECOND;
-use state_common::all_know_the_same;
-use state_common::ends;
-use state_common::id;
-use state_common::ms;
-use state_common::plan;
-use state_common::traffic;
+use state_common::{SECOND, all_know_the_same, ends, id, ms, plan, traffic};
 
 fn cluster(seed: u64, names: &[&str], link: Link) -> Cluster {
     state_common::cluster(seed, names, link, plan())
@@ -244,7 +227,7 @@ fn a_held_back_view_does_not_end_a_call_to_a_member_that_joined_after_it() {
     c.call("B", Some(&["D"]), Wait::All, 10 * SECOND);
     c.run_for(11 * SECOND);
     let status = c.history().facts.iter().find_map(|f| match &f.what {
-        EventKind::CallEnded(_, OpResult::Called(outcome)) => Some(&outcome.rows[0].status),
+        EventKind::CallEnded(_, Ok(outcome)) => Some(&outcome.rows[0].status),
         _ => None,
     });
     assert_eq!(status, Some(&Status::TimedOut { sent: true }));
@@ -326,7 +309,7 @@ fn an_rpc_that_the_provider_did_not_run_is_not_answered_with_in_state() {
         });
         c.run_for(5 * SECOND);
         let status = c.history().facts.iter().find_map(|f| match &f.what {
-            EventKind::CallEnded(_, OpResult::Called(outcome)) => Some(&outcome.rows[0].status),
+            EventKind::CallEnded(_, Ok(outcome)) => Some(&outcome.rows[0].status),
             _ => None,
         });
         match overtaken {

@@ -3,27 +3,15 @@
 //!
 //! K coordinates, A, B and C follow, and S is the member that is gone.
 
-use rgroups_core::Duration;
-use rgroups_core::Trace;
-use rgroups_core::View;
 use rgroups_core::plan::StackPlan;
-use rgroups_core::wire::Header;
-use rgroups_core::wire::ProtId;
-use rgroups_core::wire::StablePayloadKind;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::wire::{Header, ProtId, StablePayloadKind};
+use rgroups_core::{Duration, Trace, View};
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
-use rgroups_sim::oracle::tails;
-use rgroups_sim::oracle::views;
-use rgroups_sim::swarm::Profile;
-use rgroups_sim::swarm::Task;
-use rgroups_sim::swarm::{self};
+use rgroups_sim::oracle::{tails, views};
+use rgroups_sim::swarm::{Profile, Task};
+use rgroups_sim::{Cluster, Outgoing, Settings, swarm};
 use std::sync::Arc;
 
 const SECOND: Duration = Duration::from_secs(1);

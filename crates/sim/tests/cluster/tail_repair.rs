@@ -7,24 +7,18 @@
 //! RGROUPS_TAIL_SEEDS=10000 cargo test --profile swarm -p rgroups-sim --test cluster tail_repair:: -- --nocapture
 //! ```
 //!
-//! `RGROUPS_TAIL_FIRST` is the first seed, to go on from. EventKind happened in a seed that fails is printed if it
+//! `RGROUPS_TAIL_FIRST` is the first seed, to go on from. What happened in a seed that fails is printed if it
 //! is the only one (`RGROUPS_TAIL_SEEDS=1`).
 
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::Trace;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::{Duration, Rng, Trace};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
 use rgroups_sim::oracle::tails;
+use rgroups_sim::{Cluster, Outgoing, Settings};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration as RealTime;
-use std::time::Instant;
+use std::time::{Duration as RealTime, Instant};
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().and_then(|s| s.parse().ok())

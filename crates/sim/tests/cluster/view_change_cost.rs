@@ -1,20 +1,16 @@
 //! What a change of the view costs, without and with view synchrony: the table of the simulator in
-//! docs/view-change-cost.md, of which the small groups are compared here. To measure all of them anew:
+//! docs/internals/view-change-cost.md, of which the small groups are compared here. To measure all of them anew:
 //!
 //! ```text
 //! RGROUPS_REWRITE=1 cargo test --profile swarm -p rgroups-sim --test cluster view_change_cost::
 //! ```
 
-use rgroups_core::Duration;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::View;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Settings;
+use rgroups_core::{Duration, Time, Trace, View};
 use rgroups_sim::connections::Incarnation;
 use rgroups_sim::history::EventKind;
 use rgroups_sim::network::Link;
+use rgroups_sim::{Cluster, Settings};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +23,7 @@ const END: &str = "<!-- end -->";
 /// How long acknowledgements and the like are counted after the last installation.
 const AFTERWARDS: Duration = Duration::from_secs(1);
 
-/// EventKind changes the view.
+/// What changes the view.
 #[derive(Clone, Copy)]
 enum Change {
     Join,
@@ -197,7 +193,8 @@ fn rows(sizes: &[usize]) -> Vec<Row> {
 
 #[test]
 fn the_table_of_what_changes_of_the_view_cost_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/view-change-cost.md");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/view-change-cost.md");
     let page = std::fs::read_to_string(&path).expect("the page is there");
     let (before, rest) = page.split_once(BEGIN).expect("the table begins");
     let (table, after) = rest.split_once(END).expect("the table ends");

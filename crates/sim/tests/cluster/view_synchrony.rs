@@ -4,26 +4,15 @@
 //! A coordinates, the others follow in the order of their names, and J joins. The way from one member
 //! to another is slow, so that a view comes before what was sent before it, unless it waits.
 
-use rgroups_core::Duration;
-use rgroups_core::Trace;
-use rgroups_core::View;
-use rgroups_core::ViewId;
 use rgroups_core::plan::StackPlan;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
+use rgroups_core::{Duration, Trace, View, ViewId};
 use rgroups_sim::cluster::Appetite;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::network::Link;
-use rgroups_sim::swarm::Profile;
-use rgroups_sim::swarm::Task;
-use rgroups_sim::swarm::{self};
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_sim::swarm::{Profile, Task};
+use rgroups_sim::{Cluster, Outgoing, Settings, swarm};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,25 +1,22 @@
-//! Admission to the group (WIRE §26): AUTH.
+//! The header of AUTH, which authenticates joining members.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use bytes::Bytes;
 
-/// AUTH header: what proves the right to join.
+/// The token in an AUTH header, which proves that the sender may join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthToken {
-    /// Magic 16: the sender's address is in a list.
+    /// `FixedMembershipToken` (magic 16): the sender's address must be in a configured list.
     FixedMembership(Option<String>),
-    /// Magic 17: a value encrypted with a certificate's key.
+    /// `X509Token` (magic 17): a value encrypted with a certificate's key.
     X509(Option<Bytes>),
-    /// Class name: the sender's address or name matches an expression.
+    /// `RegexMembership` (identified by class name): the sender's address or name must match a
+    /// regular expression.
     Regex,
-    /// Class name: a Kerberos ticket, in Base64.
+    /// `Krb5Token` (identified by class name): a Base64-encoded Kerberos ticket.
     Kerberos(Option<String>),
 }
 
@@ -29,12 +26,12 @@ const BY_NAME: i16 = -1;
 const REGEX: &str = "org.jgroups.auth.RegexMembership";
 const KERBEROS: &str = "org.jgroups.auth.Krb5Token";
 
-/// Matches `AuthHeader.writeTo` behind its presence byte.
+/// Matches `AuthHeader.writeTo` after the presence byte.
 ///
 /// | bytes | field |
 /// |-------|-------|
 /// | 2 | magic id of the token's class, −1 if it has none |
-/// | utf | its class name, if −1 |
+/// | utf | class name, only if the magic id is −1 |
 /// | … | body of the token |
 impl Encode for AuthToken {
     fn encode(&self, w: &mut impl Writer) {
@@ -62,17 +59,17 @@ impl Encode for AuthToken {
 
 impl Decode for AuthToken {
     fn decode(r: &mut Reader) -> Decoded<Self> {
-        const WHAT: &str = "AUTH token";
-        let magic = r.i16(WHAT)?;
+        const FIELD: &str = "AUTH token";
+        let magic = r.i16(FIELD)?;
         Ok(match magic {
-            FIXED_MEMBERSHIP => AuthToken::FixedMembership(r.str(WHAT)?),
-            X509 => AuthToken::X509(r.buf(WHAT)?),
-            BY_NAME => match r.utf(WHAT)?.as_str() {
+            FIXED_MEMBERSHIP => AuthToken::FixedMembership(r.str(FIELD)?),
+            X509 => AuthToken::X509(r.buf(FIELD)?),
+            BY_NAME => match r.utf(FIELD)?.as_str() {
                 REGEX => AuthToken::Regex,
-                KERBEROS => AuthToken::Kerberos(r.str(WHAT)?),
-                _ => return Err(r.error(WHAT, DecodeErrorKind::BadValue)),
+                KERBEROS => AuthToken::Kerberos(r.str(FIELD)?),
+                _ => return Err(r.error(FIELD, DecodeErrorKind::BadValue)),
             },
-            n => return Err(r.error(WHAT, DecodeErrorKind::BadTag(u32::from(n as u16)))),
+            n => return Err(r.error(FIELD, DecodeErrorKind::BadTag(u32::from(n as u16)))),
         })
     }
 }

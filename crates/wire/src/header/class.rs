@@ -1,10 +1,10 @@
-//! Magic ids: the numbers of header classes (WIRE §7.2). This is the only list of them.
+//! Magic ids of the header classes. This module is the only place that lists them.
 
 macro_rules! classes {
     ($($name:ident = $n:literal $class:literal),* $(,)?) => {
         $(#[doc = concat!("`", $class, "`")] pub const $name: i16 = $n;)*
 
-        /// Number and JGroups' name of every class that this crate reads, by number.
+        /// The magic id and JGroups name of every supported header class, sorted by magic id.
         pub const ALL: &[(i16, &str)] = &[$(($n, $class)),*];
     };
 }

@@ -1,17 +1,13 @@
-//! Compression (WIRE §28).
+//! The header of COMPRESS.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// A compressed payload.
+/// The header of a message with a compressed payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompressHeader {
-    /// Length before compression.
+    /// The length before compression, in bytes.
     pub original_size: i32,
-    /// The whole is an encoded message, not a payload.
+    /// Whether the decompressed bytes are an encoded message rather than a payload.
     pub needs_deserialization: bool,
 }
 

@@ -1,27 +1,22 @@
-//! Requests and responses of remote calls (WIRE §30.1).
+//! The header of RPC requests and responses (JGroups `RequestCorrelator`).
 
 use super::kinds::wire_kinds;
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addrs;
-use crate::address_codec::encode_addrs;
+use crate::address_codec::{decode_addrs, encode_addrs};
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::vec::Vec;
 
 /// Request correlator header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorrelatorHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: CorrelatorKind,
-    /// The caller's number for the request; 0: no answer is expected.
+    /// The request id assigned by the client, or 0 if no response is expected.
     pub request: i64,
-    /// The correlator, usually the protocol id 200.
+    /// The correlator id, usually the protocol id 200.
     pub correlator: i16,
-    /// Members that ignore the request (magic 68); `None` is the plain header (magic 67).
+    /// The members that must ignore the request (magic 68), or `None` for the plain header (magic
+    /// 67).
     pub excluded: Option<Vec<Address>>,
 }
 
@@ -30,9 +25,9 @@ pub struct CorrelatorHeader {
 pub enum CorrelatorKind {
     /// 0: a request.
     Request,
-    /// 1: the payload is the result.
+    /// 1: a response whose payload is the result.
     Response,
-    /// 2: the payload is the exception.
+    /// 2: a response whose payload is an exception.
     Failure,
 }
 
@@ -49,7 +44,7 @@ wire_kinds!(CorrelatorKind: u8, "request type", {
 /// | 1 | 0 request, 1 response, 2 exception |
 /// | clong | request id |
 /// | 2 | correlator id |
-/// | addrs | magic 68: who is excluded |
+/// | addrs | magic 68 only: excluded members |
 impl Encode for CorrelatorHeader {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(self.kind.to_wire());
@@ -62,7 +57,7 @@ impl Encode for CorrelatorHeader {
 }
 
 impl CorrelatorHeader {
-    /// Reads the plain header, or with `exclusions` the one that lists excluded members.
+    /// Reads the plain header or, if `exclusions` is set, the header that lists excluded members.
     pub(super) fn decode(exclusions: bool, r: &mut Reader) -> Decoded<Self> {
         let kind = CorrelatorKind::decode(r)?;
         let request = r.clong("request id")?;

@@ -1,29 +1,23 @@
-//! Encryption (WIRE §27): SYM_ENCRYPT, ASYM_ENCRYPT and DH_KEY_EXCHANGE. What is encrypted is the
-//! payload; these headers travel in clear.
+//! The headers of SYM_ENCRYPT, ASYM_ENCRYPT and DH_KEY_EXCHANGE. Only payloads are encrypted; these
+//! headers are sent in the clear.
 
 use super::kinds::wire_kinds;
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use bytes::Bytes;
 
 /// Encryption header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncryptHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: EncryptKind,
-    /// The whole is an encoded message, not a payload.
+    /// Whether the decrypted bytes are an encoded message rather than a payload.
     pub needs_deserialization: bool,
-    /// Which key was used.
+    /// The version of the key that was used.
     pub key_version: Option<Bytes>,
-    /// FETCH_SHARED_KEY: who has the key.
+    /// For FETCH_SHARED_KEY, the member that holds the key.
     pub server: Option<Address>,
     /// Initialisation vector.
     pub iv: Option<Bytes>,
@@ -36,7 +30,7 @@ pub enum EncryptKind {
     Encrypted,
     /// 1: keys precede the payload.
     InstallKeys,
-    /// 2: fetch the key from the server.
+    /// 2: the receiver must fetch the key from `server`.
     FetchSharedKey,
 }
 
@@ -80,18 +74,18 @@ impl Decode for EncryptHeader {
 /// Diffie-Hellman header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DhHeader {
-    /// 0: my public key, please.
+    /// 0: a request for the shared key.
     Request {
-        /// The key.
+        /// The requester's public key.
         public_key: Bytes,
     },
-    /// 1: mine, and the shared key.
+    /// 1: the response with the shared key.
     Response {
-        /// The key.
+        /// The responder's public key.
         public_key: Bytes,
         /// The shared key, encrypted.
         secret_key: Bytes,
-        /// Its version.
+        /// The version of the shared key.
         version: Bytes,
     },
 }

@@ -1,15 +1,14 @@
-//! Flow control (WIRE §18).
+//! The header of the flow control protocols MFC and UFC.
 
 use super::kinds::wire_kinds;
-use crate::Encode;
-use crate::Writer;
+use crate::{Encode, Writer};
 
-/// Flow control; the amount is the message's payload.
+/// Flow control header. The amount of credit is in the message payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FcHeader {
-    /// 1: credit is granted.
+    /// 1: grants credit.
     Replenish,
-    /// 2: credit is asked for.
+    /// 2: requests credit.
     CreditRequest,
 }
 

@@ -1,28 +1,20 @@
-//! Failure detection over sockets (WIRE §12.1, §12.4).
+//! The headers of the socket-based failure detectors FD_SOCK and FD_SOCK2.
 
 use super::kinds::wire_kinds;
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::IpAddress;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::decode_addr_seq;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, decode_addr_seq, encode_addr};
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, IpAddress, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// FD_SOCK header (the older protocol; decoded, never sent).
+/// The header of the older FD_SOCK protocol, which rgroups decodes but never sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FdSockHeader {
-    /// 10 SUSPECT … 15 GET_CACHE_RSP.
+    /// The message kind, from 10 (SUSPECT) to 15 (GET_CACHE_RSP).
     pub kind: u8,
-    /// The member in question.
+    /// The member that the message refers to.
     pub member: Option<Address>,
-    /// Its socket.
+    /// The socket address of that member.
     pub socket: Option<IpAddress>,
     /// Suspected members.
     pub members: Vec<Address>,
@@ -31,26 +23,26 @@ pub struct FdSockHeader {
 /// FD_SOCK2 header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FdSock2Header {
-    /// What it says.
+    /// The message kind.
     pub kind: FdSock2Kind,
     /// Suspected members (SUSPECT, UNSUSPECT).
     pub members: Vec<Address>,
     /// The responder's cluster (CONNECT_RSP).
     pub cluster: Option<String>,
-    /// CONNECT: who is meant; CONNECT_RSP: who answers.
+    /// The intended peer (CONNECT) or the responder (CONNECT_RSP).
     pub server: Option<Address>,
 }
 
 /// Kinds of [`FdSock2Header`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FdSock2Kind {
-    /// 1
+    /// 1: reports suspected members.
     Suspect,
-    /// 2
+    /// 2: withdraws a suspicion.
     Unsuspect,
-    /// 3
+    /// 3: the first frame on a monitoring connection.
     Connect,
-    /// 4
+    /// 4: the response to `Connect`.
     ConnectResponse,
 }
 
@@ -61,7 +53,7 @@ wire_kinds!(FdSock2Kind: u8, "FD_SOCK2 type", {
     ConnectResponse = 4 "CONNECT_RSP",
 });
 
-/// A list with an i32 count, as both protocols write their suspects.
+/// Writes a list of suspects with an i32 count, as both protocols do.
 fn encode_members(members: &[Address], w: &mut impl Writer) {
     w.i32(members.len() as i32);
     for member in members {
@@ -80,7 +72,7 @@ fn decode_members(r: &mut Reader) -> Decoded<Vec<Address>> {
 /// |-------|-------|
 /// | 1 | 10 SUSPECT … 15 GET_CACHE_RSP |
 /// | addr | the member |
-/// | opt IpAddress body | its socket |
+/// | opt IpAddress body | the member's socket address |
 /// | 4 | number of suspects, then each as addr |
 impl Encode for FdSockHeader {
     fn encode(&self, w: &mut impl Writer) {
@@ -109,7 +101,7 @@ impl Decode for FdSockHeader {
 /// | 1 | 1 SUSPECT, 2 UNSUSPECT, 3 CONNECT, 4 CONNECT_RSP |
 /// | 4 | number of suspects, then each as addr |
 /// | str | cluster (CONNECT_RSP) |
-/// | addr | the server that is meant or that answers |
+/// | addr | the intended peer or the responder |
 impl Encode for FdSock2Header {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(self.kind.to_wire());

@@ -1,41 +1,37 @@
-//! Fragments (WIRE §19): FRAG2, FRAG4 and FRAG3.
+//! The headers of the fragmentation protocols FRAG2, FRAG3 and FRAG4.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// A fragment of a message (FRAG2, FRAG4).
+/// The header of a message fragment in FRAG2 and FRAG4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FragHeader {
-    /// The message, per sender.
+    /// The id of the original message, unique per sender.
     pub id: i64,
-    /// Which fragment, from 0.
+    /// The index of this fragment, starting at 0.
     pub frag: i32,
-    /// How many there are.
+    /// The total number of fragments.
     pub total: i32,
-    /// The whole is an encoded message, not a payload.
+    /// Whether the reassembled bytes are an encoded message rather than a payload.
     pub needs_deserialization: bool,
-    /// Message type of the original (FRAG4).
+    /// The type id of the original message (FRAG4).
     pub original_type: i16,
 }
 
-/// A fragment of a message (FRAG3).
+/// The header of a message fragment in FRAG3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frag3Header {
-    /// The message, per sender.
+    /// The id of the original message, unique per sender.
     pub id: i32,
-    /// Which fragment, from 0.
+    /// The index of this fragment, starting at 0.
     pub frag: i32,
-    /// How many there are.
+    /// The total number of fragments.
     pub total: i32,
-    /// Length of the whole payload.
+    /// The length of the whole payload, in bytes.
     pub original_length: i32,
-    /// Where this slice starts.
+    /// The byte offset of this fragment in the payload.
     pub offset: i32,
-    /// The whole is an encoded message, not a payload.
+    /// Whether the reassembled bytes are an encoded message rather than a payload.
     pub needs_deserialization: bool,
 }
 
@@ -44,7 +40,7 @@ pub struct Frag3Header {
 /// | bytes | field |
 /// |-------|-------|
 /// | clong | id |
-/// | cint | fragment, from 0 |
+/// | cint | fragment index, starting at 0 |
 /// | cint | number of fragments |
 /// | 1 | needs deserialization |
 /// | 2 | type of the original message |
@@ -75,10 +71,10 @@ impl Decode for FragHeader {
 /// | bytes | field |
 /// |-------|-------|
 /// | cint | id |
-/// | cint | fragment, from 0 |
+/// | cint | fragment index, starting at 0 |
 /// | cint | number of fragments |
 /// | cint | length of the original payload |
-/// | cint | offset of this slice |
+/// | cint | offset of this fragment |
 /// | 1 | needs deserialization |
 impl Encode for Frag3Header {
     fn encode(&self, w: &mut impl Writer) {

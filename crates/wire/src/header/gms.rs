@@ -1,62 +1,55 @@
-//! Group membership (WIRE §17.1).
+//! The header of GMS, the group membership protocol.
 
 use super::kinds::wire_kinds;
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::MergeId;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
+use crate::{Address, Decode, Decoded, Encode, MergeId, Reader, Writer};
 
-/// Group membership.
+/// GMS header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GmsHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: GmsKind,
-    /// The joiner, leaver or merge leader.
+    /// The joining member, leaving member or merge leader.
     pub member: Option<Address>,
-    /// The merge it belongs to.
+    /// The merge that the message belongs to.
     pub merge_id: Option<MergeId>,
-    /// MERGE_RSP: the merge is refused.
+    /// For MERGE_RSP, whether the merge is rejected.
     pub merge_rejected: bool,
 }
 
-/// Kinds of [`GmsHeader`]; the numbers are those on the wire.
+/// Kinds of [`GmsHeader`]. The discriminants are the wire values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum GmsKind {
-    /// Asks to be let in.
+    /// A request to join the group.
     JoinReq = 1,
-    /// The answer.
+    /// The response to a join request.
     JoinRsp = 2,
-    /// Asks to be let out.
+    /// A request to leave the group.
     LeaveReq = 3,
-    /// The answer.
+    /// The response to a leave request.
     LeaveRsp = 4,
     /// A new view.
     View = 5,
-    /// Merge leader to subgroup coordinators.
+    /// A request from the merge leader to the subgroup coordinators.
     MergeReq = 6,
-    /// The answer.
+    /// The response to a merge request.
     MergeRsp = 7,
     /// The merged view.
     InstallMergeView = 8,
-    /// The merge is off.
+    /// Cancels a merge.
     CancelMerge = 9,
-    /// The view is installed.
+    /// Acknowledges the installation of a view.
     ViewAck = 10,
-    /// As `JoinReq`; the joiner will ask for state.
+    /// Like `JoinReq`, but the joining member will request the state.
     JoinReqWithState = 11,
-    /// Asks for the member's own digest.
+    /// A request for the receiver's own digest.
     GetDigestReq = 13,
-    /// The answer.
+    /// The response to a digest request.
     GetDigestRsp = 14,
     /// A digest to install.
     InstallDigest = 15,
-    /// Asks for the full current view.
+    /// A request for the full current view.
     GetCurrentView = 16,
 }
 

@@ -1,19 +1,20 @@
-//! The numbers that stand for the kinds of a header.
+//! A macro that maps header kinds to their wire values.
 
-/// Gives an enum of kinds its numbers on the wire, reads it from them, and names them as JGroups does.
+/// Defines the wire values, the JGroups names and a `Decode` implementation for an enum of header
+/// kinds.
 macro_rules! wire_kinds {
-    ($kind:ident: $int:ident, $what:literal, { $($name:ident = $n:literal $text:literal),* $(,)? }) => {
+    ($kind:ident: $int:ident, $field:literal, { $($name:ident = $n:literal $text:literal),* $(,)? }) => {
         impl $kind {
-            /// Number and JGroups' name of every kind.
+            /// The wire value and JGroups name of every kind.
             pub const ALL: &'static [(i64, &'static str)] = &[$(($n, $text)),*];
 
-            /// The number on the wire.
+            /// Returns the wire value.
             #[must_use]
             pub const fn to_wire(self) -> $int {
                 match self { $($kind::$name => $n,)* }
             }
 
-            /// JGroups' name for it.
+            /// Returns the JGroups name of the kind.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $($kind::$name => $text,)* }
@@ -22,9 +23,9 @@ macro_rules! wire_kinds {
 
         impl $crate::Decode for $kind {
             fn decode(r: &mut $crate::Reader) -> $crate::Decoded<Self> {
-                match r.$int($what)? {
+                match r.$int($field)? {
                     $($n => Ok($kind::$name),)*
-                    n => Err(r.error($what, $crate::DecodeErrorKind::BadTag(n as u32))),
+                    n => Err(r.error($field, $crate::DecodeErrorKind::BadTag(n as u32))),
                 }
             }
         }

@@ -1,15 +1,10 @@
 //! The one-line form of a header: `GMS:VIEW`, `NAKACK2:MSG#12`, `TP:demo`.
 
-use super::Header;
-use super::Merge3Header;
-use super::NakAckHeader;
-use super::Rtt;
-use super::TpHeader;
-use super::UnicastHeader;
+use super::{Header, Merge3Header, NakAckHeader, Rtt, TpHeader, UnicastHeader};
 use crate::ProtId;
 use core::fmt;
 
-/// A header with the protocol it belongs to, to be shown in one line.
+/// The one-line display form of a header, including the protocol that owns it.
 #[derive(Clone, Copy, Debug)]
 pub struct Label<'a> {
     prot: ProtId,
@@ -17,13 +12,13 @@ pub struct Label<'a> {
 }
 
 impl Header {
-    /// The one-line form of this header of protocol `prot`.
+    /// Returns the one-line form of this header, as owned by protocol `prot`.
     #[must_use]
     pub fn label(&self, prot: ProtId) -> Label<'_> {
         Label { prot, header: self }
     }
 
-    /// The protocol that usually owns a header of this kind.
+    /// Returns the protocol that usually owns a header of this kind.
     fn usual_prot(&self) -> ProtId {
         match self {
             Header::Tp(_) => ProtId::TP,
@@ -55,14 +50,16 @@ impl Header {
             Header::Fork(_) => ProtId::FORK,
             Header::Encrypt(_) => ProtId::SYM_ENCRYPT,
             Header::Dh(_) => ProtId::DH_KEY_EXCHANGE,
-            Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) => ProtId(0),
+            Header::Perf(_) | Header::RoundTrip(_) | Header::Info(_) | Header::Custom(_) => {
+                ProtId(0)
+            }
         }
     }
 
-    /// What the header says, as JGroups names it.
-    fn say(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Formats the content of the header with JGroups' names.
+    fn fmt_body(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Header::Tp(h) => say_tp(h, f),
+            Header::Tp(h) => fmt_tp(h, f),
             Header::Ping(h) => f.write_str(h.kind.name()),
             Header::Merge3(h) => f.write_str(match **h {
                 Merge3Header::Info { .. } => "INFO",
@@ -73,8 +70,8 @@ impl Header {
             Header::FdSock2(h) => f.write_str(h.kind.name()),
             Header::Heartbeat => f.write_str("HEARTBEAT"),
             Header::Verify(h) => f.write_str(h.kind.name()),
-            Header::NakAck(h) => say_nakack(h, f),
-            Header::Unicast(h) => say_unicast(h, f),
+            Header::NakAck(h) => fmt_nakack(h, f),
+            Header::Unicast(h) => fmt_unicast(h, f),
             Header::Stable(h) => f.write_str(h.kind.name()),
             Header::Gms(h) => f.write_str(h.kind.name()),
             Header::Fc(h) => f.write_str(h.name()),
@@ -103,11 +100,12 @@ impl Header {
             Header::Dh(_) => f.write_str("DH"),
             Header::RoundTrip(_) => f.write_str("RTT"),
             Header::Info(h) => write!(f, "{} entries", h.entries.len()),
+            Header::Custom(body) => write!(f, "{} bytes", body.len()),
         }
     }
 }
 
-fn say_tp(h: &TpHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn fmt_tp(h: &TpHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match &h.cluster {
         Some(name) => write!(f, "{}", name.escape_ascii())?,
         None => f.write_str("<null>")?,
@@ -119,7 +117,7 @@ fn say_tp(h: &TpHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
 }
 
-fn say_nakack(h: &NakAckHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn fmt_nakack(h: &NakAckHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match h {
         NakAckHeader::Msg(n) => write!(f, "MSG#{n}"),
         NakAckHeader::XmitReq(Some(sender)) => write!(f, "XMIT_REQ of {sender}"),
@@ -130,7 +128,7 @@ fn say_nakack(h: &NakAckHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
 }
 
-fn say_unicast(h: &UnicastHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn fmt_unicast(h: &UnicastHeader, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match h {
         UnicastHeader::Data { seqno, conn_id, first: false } => {
             write!(f, "DATA#{seqno} conn {conn_id}")
@@ -151,11 +149,11 @@ impl fmt::Display for Label<'_> {
             Some(name) => write!(f, "{name}:")?,
             None => write!(f, "{}:", self.prot.0)?,
         }
-        self.header.say(f)
+        self.header.fmt_body(f)
     }
 }
 
-/// As its [`label`](Header::label) with the protocol that usually owns such a header.
+/// Formats the [`label`](Header::label) with the protocol that usually owns this kind of header.
 impl fmt::Display for Header {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.label(self.usual_prot()).fmt(f)

@@ -1,22 +1,15 @@
-//! Finding split groups (WIRE §11).
+//! The header of MERGE3, which detects partitions that need to be merged.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::IpAddress;
-use crate::Reader;
-use crate::ViewId;
-use crate::Writer;
-use crate::address_codec::decode_ip_addr;
-use crate::address_codec::encode_ip_addr;
+use crate::address_codec::{decode_ip_addr, encode_ip_addr};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, IpAddress, Reader, ViewId, Writer};
 use alloc::string::String;
 
 /// MERGE3 header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Merge3Header {
-    /// 0: my view, my name, where I am.
+    /// 0: announces the sender's view id, logical name and physical address.
     Info {
         /// The sender's current view.
         view: Option<ViewId>,
@@ -25,9 +18,9 @@ pub enum Merge3Header {
         /// Physical address.
         physical: Option<IpAddress>,
     },
-    /// 1: send me your view.
+    /// 1: requests the receiver's view.
     ViewRequest,
-    /// 2: the payload is my view.
+    /// 2: the payload is the sender's view.
     ViewResponse,
 }
 
@@ -61,7 +54,7 @@ impl Decode for Merge3Header {
         let view = r.opt("view id")?;
         let name = r.str("logical name")?;
         let physical = decode_ip_addr(r)?;
-        // The fields of requests and responses are null; whatever a peer put there is ignored.
+        // These fields are null in requests and responses. Ignore any values that a peer sends.
         Ok(match kind {
             0 => Merge3Header::Info { view, name, physical },
             1 => Merge3Header::ViewRequest,

@@ -1,13 +1,18 @@
-//! Headers: what each protocol adds to a message. One enum over everything JGroups 5.5 defines
-//! (headers have no length on the wire, so an unknown one makes the rest of a frame unreadable).
+//! Protocol headers.
 //!
-//! A header travels as i16 magic id (its class) and the body of that class; the i16 protocol id in
-//! front of them belongs to the message. One file per protocol holds the types and their layouts.
+//! Headers have no length prefix, so an unknown header makes the rest of a frame unreadable. A
+//! single enum therefore covers the JGroups 5.5 header classes listed in [`class`], including those
+//! of protocols that rgroups does not implement.
+//!
+//! A header is encoded as an i16 magic id, which identifies its class, followed by the body. The
+//! preceding i16 protocol id belongs to the message encoding. Each protocol's types and layouts are
+//! in a separate file.
 
 mod auth;
 pub mod class;
 mod compress;
 mod correlator;
+mod custom;
 mod encrypt;
 mod fc;
 mod fd_sock;
@@ -30,128 +35,109 @@ mod verify;
 
 pub use auth::AuthToken;
 pub use compress::CompressHeader;
-pub use correlator::CorrelatorHeader;
-pub use correlator::CorrelatorKind;
-pub use encrypt::DhHeader;
-pub use encrypt::EncryptHeader;
-pub use encrypt::EncryptKind;
+pub use correlator::{CorrelatorHeader, CorrelatorKind};
+pub use custom::CustomHeader;
+pub use encrypt::{DhHeader, EncryptHeader, EncryptKind};
 pub use fc::FcHeader;
-pub use fd_sock::FdSock2Header;
-pub use fd_sock::FdSock2Kind;
-pub use fd_sock::FdSockHeader;
-pub use frag::Frag3Header;
-pub use frag::FragHeader;
-pub use gms::GmsHeader;
-pub use gms::GmsKind;
+pub use fd_sock::{FdSock2Header, FdSock2Kind, FdSockHeader};
+pub use frag::{Frag3Header, FragHeader};
+pub use gms::{GmsHeader, GmsKind};
 pub use label::Label;
 pub use merge3::Merge3Header;
 pub use nakack::NakAckHeader;
-pub use ping::PingHeader;
-pub use ping::PingKind;
+pub use ping::{PingHeader, PingKind};
 pub use relay::RelayHeader;
-pub use rsvp::RsvpHeader;
-pub use rsvp::RsvpKind;
-pub use sequencer::Sequencer2Header;
-pub use sequencer::SequencerHeader;
-pub use sequencer::SequencerKind;
-pub use small::DaisyHeader;
-pub use small::ForkHeader;
-pub use small::InfoHeader;
-pub use stable::StableHeader;
-pub use stable::StableKind;
-pub use state::StateTransferHeader;
-pub use state::StateTransferKind;
-pub use state::StreamingHeader;
-pub use state::StreamingKind;
-pub use tp::Rtt;
-pub use tp::TpHeader;
+pub use rsvp::{RsvpHeader, RsvpKind};
+pub use sequencer::{Sequencer2Header, SequencerHeader, SequencerKind};
+pub use small::{DaisyHeader, ForkHeader, InfoHeader};
+pub use stable::{StableHeader, StableKind};
+pub use state::{StateTransferHeader, StateTransferKind, StreamingHeader, StreamingKind};
+pub use tp::{Rtt, TpHeader};
 pub use unicast::UnicastHeader;
-pub use verify::VerifyHeader;
-pub use verify::VerifyKind;
+pub use verify::{VerifyHeader, VerifyKind};
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::ProtId;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, ProtId, Reader, Writer};
 use alloc::boxed::Box;
 
-/// A header. Which magic id it has on the wire follows from the variant, and for headers that two
-/// classes share a body for, from the protocol id beside it.
+/// A protocol header.
+///
+/// The variant determines the magic id. Where two classes share one body layout, the protocol id
+/// selects the class.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Header {
-    /// Magic 60: the cluster a message belongs to.
+    /// The transport header with the cluster name (magic 60).
     Tp(TpHeader),
-    /// Magic 53: discovery.
+    /// Discovery protocols (magic 53).
     Ping(PingHeader),
-    /// Magic 75.
+    /// MERGE3 (magic 75).
     Merge3(Box<Merge3Header>),
-    /// Magic 51.
+    /// FD_SOCK (magic 51).
     FdSock(Box<FdSockHeader>),
-    /// Magic 93.
+    /// FD_SOCK2 (magic 93).
     FdSock2(Box<FdSock2Header>),
-    /// Magic 62.
+    /// A failure detection heartbeat, without a body (magic 62).
     Heartbeat,
-    /// Magic 54 (VERIFY_SUSPECT) or 94 (VERIFY_SUSPECT2), by protocol id.
+    /// VERIFY_SUSPECT (magic 54) or VERIFY_SUSPECT2 (magic 94), selected by protocol id.
     Verify(VerifyHeader),
-    /// Magic 78 (NAKACK2) or 99 (NAKACK3, NAKACK4), by protocol id.
+    /// NAKACK2 (magic 78), or NAKACK3 and NAKACK4 (magic 99), selected by protocol id.
     NakAck(NakAckHeader),
-    /// Magic 82 (UNICAST3) or 100 (UNICAST4), by protocol id.
+    /// UNICAST3 (magic 82) or UNICAST4 (magic 100), selected by protocol id.
     Unicast(UnicastHeader),
-    /// Magic 56.
+    /// STABLE (magic 56).
     Stable(StableHeader),
-    /// Magic 55.
+    /// GMS (magic 55).
     Gms(Box<GmsHeader>),
-    /// Magic 59: MFC and UFC.
+    /// MFC and UFC (magic 59).
     Fc(FcHeader),
-    /// Magic 52: FRAG2 and FRAG4.
+    /// FRAG2 and FRAG4 (magic 52).
     Frag(FragHeader),
-    /// Magic 91.
+    /// FRAG3 (magic 91).
     Frag3(Box<Frag3Header>),
-    /// Magic 76.
+    /// RSVP (magic 76).
     Rsvp(RsvpHeader),
-    /// Magic 57.
+    /// STATE_TRANSFER (magic 57).
     StateTransfer(Box<StateTransferHeader>),
-    /// Magic 65: STATE and STATE_SOCK.
+    /// STATE and STATE_SOCK (magic 65).
     Streaming(Box<StreamingHeader>),
-    /// Magic 61.
+    /// SEQUENCER (magic 61).
     Sequencer(SequencerHeader),
-    /// Magic 86.
+    /// SEQUENCER2 (magic 86).
     Sequencer2(Sequencer2Header),
-    /// Magic 58.
+    /// COMPRESS (magic 58).
     Compress(CompressHeader),
-    /// Magic 96, no body.
+    /// BATCH2, without a body (magic 96).
     Batch2,
-    /// Magic 66; `None`: no token.
+    /// AUTH (magic 66). `None` means that there is no token.
     Auth(Option<Box<AuthToken>>),
-    /// Magic 67, or 68 with excluded members.
+    /// An RPC request or response (magic 67, or 68 with excluded members).
     Correlator(CorrelatorHeader),
-    /// Magic 69.
+    /// DAISYCHAIN (magic 69).
     Daisy(Box<DaisyHeader>),
-    /// Magic 74, no body: COUNTER, whose payload says all.
+    /// COUNTER, without a body (magic 74). All data is in the payload.
     Counter,
-    /// Magic 80: RELAY2 and RELAY3.
+    /// RELAY2 and RELAY3 (magic 80).
     Relay(Box<RelayHeader>),
-    /// Magic 83.
+    /// FORK (magic 83).
     Fork(Box<ForkHeader>),
-    /// Magic 84: start time of a measurement.
+    /// The start time of a performance measurement (magic 84).
     Perf(i64),
-    /// Magic 88: SYM_ENCRYPT and ASYM_ENCRYPT.
+    /// SYM_ENCRYPT and ASYM_ENCRYPT (magic 88).
     Encrypt(Box<EncryptHeader>),
-    /// Magic 92.
+    /// DH_KEY_EXCHANGE (magic 92).
     Dh(Box<DhHeader>),
-    /// Magic 97: the eight times of a round trip.
+    /// The eight timestamps of a round-trip measurement (magic 97).
     RoundTrip(Box<[i64; 8]>),
-    /// Magic 101.
+    /// Informational key-value pairs (magic 101).
     Info(InfoHeader),
+    /// An encoded [`CustomHeader`] (magic 21063).
+    Custom(Box<bytes::Bytes>),
 }
 
 impl Header {
-    /// The magic id of the class that protocol `prot` uses for this header.
+    /// Returns the magic id of the class that protocol `prot` uses for this header.
     #[must_use]
     pub fn magic(&self, prot: ProtId) -> i16 {
         match self {
@@ -191,6 +177,7 @@ impl Header {
             Header::NakAck(_) => class::NAKACK4,
             Header::Unicast(_) => class::UNICAST4,
             Header::Info(_) => class::INFO,
+            Header::Custom(_) => custom::MAGIC,
         }
     }
 
@@ -227,14 +214,17 @@ impl Header {
             Header::Dh(h) => h.encode(w),
             Header::RoundTrip(times) => times.iter().for_each(|t| w.i64(*t)),
             Header::Info(h) => h.encode(w),
+            Header::Custom(body) => custom::encode(body, w),
             Header::Heartbeat | Header::Batch2 | Header::Counter => {}
         }
     }
 
-    /// Reads the body of the class `magic`. The protocol that owns the header does not matter for
-    /// its layout; an unknown class leaves everything behind it unreadable.
+    /// Reads the body of the header class `magic`. The layout does not depend on `prot`, which is
+    /// used only in errors.
+    ///
+    /// An unknown class is an error, because the end of its body cannot be determined.
     pub fn decode(prot: ProtId, magic: i16, r: &mut Reader) -> Decoded<Self> {
-        let what = prot.name().unwrap_or("header");
+        let field = prot.name().unwrap_or("header");
         Ok(match magic {
             class::FD_SOCK => Header::FdSock(Box::new(Decode::decode(r)?)),
             class::FRAG => Header::Frag(Decode::decode(r)?),
@@ -276,7 +266,8 @@ impl Header {
             class::FRAG3 => Header::Frag3(Box::new(Decode::decode(r)?)),
             class::FD_SOCK2 => Header::FdSock2(Box::new(Decode::decode(r)?)),
             class::BATCH2 => Header::Batch2,
-            n => return Err(r.error(what, DecodeErrorKind::UnknownHeader(n))),
+            custom::MAGIC => Header::Custom(custom::decode(r)?),
+            n => return Err(r.error(field, DecodeErrorKind::UnknownHeader(n))),
         })
     }
 }

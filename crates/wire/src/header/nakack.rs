@@ -1,28 +1,23 @@
-//! Reliable multicast (WIRE §14): the header of NAKACK2, NAKACK3 and NAKACK4.
+//! The header of the reliable multicast protocols NAKACK2, NAKACK3 and NAKACK4.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 
-/// Reliable multicast.
+/// Reliable multicast header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NakAckHeader {
-    /// 1: a message with its number.
+    /// 1: a message with its seqno.
     Msg(i64),
-    /// 2: please resend what the payload lists, of this original sender.
+    /// 2: a request to retransmit the given original sender's messages whose seqnos are in the
+    /// payload.
     XmitReq(Option<Address>),
-    /// 3: a resent message.
+    /// 3: a retransmitted message with its seqno.
     XmitRsp(i64),
-    /// 4: the highest number sent.
+    /// 4: the highest seqno sent.
     HighestSeqno(i64),
-    /// 5: everything up to here was delivered (NAKACK4).
+    /// 5: acknowledges delivery of all messages up to this seqno (NAKACK4).
     Ack(i64),
 }
 

@@ -1,12 +1,8 @@
-//! Discovery (WIRE §10.1): the header of PING, TCPPING, MPING and their kin.
+//! The header of PING, TCPPING, MPING and the other discovery protocols.
 
 use super::kinds::wire_kinds;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 
 /// Discovery header.
@@ -14,18 +10,18 @@ use alloc::string::String;
 pub struct PingHeader {
     /// Request or response.
     pub kind: PingKind,
-    /// The cluster asked about; null in responses.
+    /// The cluster being discovered. Null in responses.
     pub cluster: Option<String>,
-    /// Whether a join is the reason.
+    /// Whether this is the initial discovery for a join.
     pub initial: bool,
 }
 
 /// Kinds of [`PingHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PingKind {
-    /// 1: who is there?
+    /// 1: a discovery request.
     Request,
-    /// 2: this member is.
+    /// 2: a discovery response.
     Response,
 }
 
@@ -40,7 +36,7 @@ wire_kinds!(PingKind: u8, "discovery type", {
 /// |-------|-------|
 /// | 1 | 1 request, 2 response |
 /// | str | cluster |
-/// | 1 | a join is the reason |
+/// | 1 | initial discovery |
 impl Encode for PingHeader {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(self.kind.to_wire());

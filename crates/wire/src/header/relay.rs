@@ -1,16 +1,8 @@
-//! Messages between sites (WIRE §24): RELAY2 and RELAY3.
+//! The header of RELAY2 and RELAY3, which relay messages between sites.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Flags;
-use crate::Headers;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Flags, Headers, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -20,13 +12,13 @@ pub struct RelayHeader {
     /// 1 DATA, 2 SITE_UNREACHABLE, 3 MBR_UNREACHABLE, 4 SITES_UP, 5 SITES_DOWN, 6 TOPO_REQ,
     /// 7 TOPO_RSP.
     pub kind: u8,
-    /// TOPO_REQ: return all that is known.
+    /// For TOPO_REQ, whether to return the entire topology cache.
     pub entire_cache: bool,
-    /// Where the message goes in the end; `None`: everybody.
+    /// The final destination, or `None` for all members.
     pub final_dest: Option<Address>,
-    /// Who sent it.
+    /// The original sender.
     pub original_sender: Option<Address>,
-    /// The sites in question.
+    /// The sites that the message refers to.
     pub sites: Vec<Option<String>>,
     /// Sites that the message was already sent to.
     pub visited: Vec<Option<String>>,

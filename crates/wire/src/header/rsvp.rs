@@ -1,29 +1,25 @@
-//! Synchronous sends (WIRE §20).
+//! The header of RSVP, which implements synchronous sends.
 
 use super::kinds::wire_kinds;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// Synchronous sends.
+/// RSVP header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RsvpHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: RsvpKind,
-    /// The sender's number for the message.
+    /// The message id assigned by the sender.
     pub id: i16,
 }
 
 /// Kinds of [`RsvpHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RsvpKind {
-    /// 1: acknowledge this message.
+    /// 1: requests an acknowledgement of this message.
     Request,
-    /// 2: a reminder (never sent by us).
+    /// 2: a reminder. rgroups never sends it.
     RequestOnly,
-    /// 3: acknowledged.
+    /// 3: an acknowledgement.
     Response,
 }
 

@@ -1,45 +1,41 @@
-//! Total order (WIRE §22): SEQUENCER and SEQUENCER2.
+//! The headers of the total order protocols SEQUENCER and SEQUENCER2.
 
 use super::kinds::wire_kinds;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// Total order through the coordinator.
+/// The header of SEQUENCER, which orders multicasts by forwarding them through the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SequencerHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: SequencerKind,
-    /// The original sender's number.
+    /// The seqno assigned by the original sender.
     pub seqno: i64,
-    /// The original sender waits for its own copy.
+    /// Whether the original sender waits for the loopback of this message.
     pub flush_ack: bool,
 }
 
 /// Kinds of [`SequencerHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequencerKind {
-    /// 1
+    /// 1: a message forwarded to the coordinator.
     Forward,
-    /// 2
+    /// 2: like `Forward`, but the sender waits for the message to be multicast back.
     Flush,
-    /// 3
+    /// 3: a multicast that originates at the coordinator.
     Bcast,
-    /// 4
+    /// 4: a forwarded message, wrapped in a multicast by the coordinator.
     WrappedBcast,
 }
 
-/// Total order by numbers from the coordinator.
+/// The header of SEQUENCER2, which orders multicasts by seqnos obtained from the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sequencer2Header {
     /// 1 REQUEST, 2 BCAST, 3 RESPONSE.
     pub kind: u8,
-    /// First number.
+    /// The first seqno.
     pub seqno: i64,
-    /// How many.
+    /// The number of seqnos.
     pub count: u16,
 }
 
@@ -81,7 +77,7 @@ impl Decode for SequencerHeader {
 /// |-------|-------|
 /// | 1 | 1 REQUEST, 2 BCAST, 3 RESPONSE |
 /// | clong | first seqno |
-/// | 2 | how many |
+/// | 2 | number of seqnos |
 impl Encode for Sequencer2Header {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(self.kind);

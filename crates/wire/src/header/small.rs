@@ -1,23 +1,17 @@
-//! Headers of a field or two (WIRE §25, §32).
+//! Headers with only one or two fields: FORK, DAISYCHAIN and `InfoHeader`.
 
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
 use crate::primitive::WriteExt;
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 /// FORK header: the fork stack and the channel on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForkHeader {
-    /// The fork stack.
+    /// The id of the fork stack.
     pub stack: Option<String>,
-    /// The channel.
+    /// The id of the fork channel.
     pub channel: Option<String>,
 }
 
@@ -38,7 +32,7 @@ impl Decode for ForkHeader {
 /// DAISYCHAIN header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DaisyHeader {
-    /// Who sent the message first.
+    /// The original sender.
     pub original_sender: Option<Address>,
 }
 
@@ -55,10 +49,10 @@ impl Decode for DaisyHeader {
     }
 }
 
-/// Keys and values that explain a message (magic 101).
+/// Informational key-value pairs attached to a message (magic 101).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InfoHeader {
-    /// The pairs, in the order they came.
+    /// The pairs in wire order.
     pub entries: Vec<(Option<String>, Option<String>)>,
 }
 

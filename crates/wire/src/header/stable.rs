@@ -1,29 +1,24 @@
-//! Stability (WIRE §16).
+//! The header of STABLE, which determines the messages that all members have delivered.
 
 use super::kinds::wire_kinds;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::ViewId;
-use crate::Writer;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, ViewId, Writer};
 
-/// Stability.
+/// STABLE header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StableHeader {
-    /// Report or result.
+    /// The message kind.
     pub kind: StableKind,
-    /// The view it belongs to.
+    /// The view that the message refers to.
     pub view: Option<ViewId>,
 }
 
 /// Kinds of [`StableHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StableKind {
-    /// 1: a member's report.
+    /// 1: a member's stability report.
     Gossip,
-    /// 2: what is stable.
+    /// 2: the agreed stability vector.
     Stability,
 }
 

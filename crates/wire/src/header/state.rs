@@ -1,19 +1,13 @@
-//! State transfer (WIRE §21): STATE_TRANSFER, STATE and STATE_SOCK.
+//! The headers of the state transfer protocols STATE_TRANSFER, STATE and STATE_SOCK.
 
 use super::kinds::wire_kinds;
-use crate::Decode;
-use crate::Decoded;
-use crate::Digest;
-use crate::Encode;
-use crate::IpAddress;
-use crate::Reader;
-use crate::Writer;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Digest, Encode, IpAddress, Reader, Writer};
 
-/// State transfer in one message.
+/// The header of STATE_TRANSFER, which sends the state in one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateTransferHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: StateTransferKind,
     /// The provider's digest.
     pub digest: Option<Digest>,
@@ -22,35 +16,35 @@ pub struct StateTransferHeader {
 /// Kinds of [`StateTransferHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateTransferKind {
-    /// 1
+    /// 1: a state request.
     Request,
-    /// 2
+    /// 2: the response with the state.
     Response,
     /// 3: the provider failed.
     Failure,
 }
 
-/// Streamed state transfer.
+/// The header of the streaming state transfer protocols STATE and STATE_SOCK.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamingHeader {
-    /// What it says.
+    /// The message kind.
     pub kind: StreamingKind,
     /// The provider's digest.
     pub digest: Option<Digest>,
-    /// Where to connect (STATE_SOCK).
+    /// The address to connect to (STATE_SOCK).
     pub address: Option<IpAddress>,
 }
 
 /// Kinds of [`StreamingHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamingKind {
-    /// 1
+    /// 1: a state request.
     Request,
-    /// 2
+    /// 2: the response that starts the transfer.
     Response,
-    /// 3: a chunk.
+    /// 3: a chunk of the state.
     Part,
-    /// 4: the end.
+    /// 4: the end of the state.
     Eof,
     /// 5: the provider failed.
     Failure,
@@ -94,7 +88,7 @@ impl Decode for StateTransferHeader {
 /// |-------|-------|
 /// | 1 | 1 STATE_REQ, 2 STATE_RSP, 3 STATE_PART, 4 STATE_EOF, 5 STATE_EX |
 /// | opt digest | with members |
-/// | opt IpAddress body | where to connect (STATE_SOCK) |
+/// | opt IpAddress body | address to connect to (STATE_SOCK) |
 impl Encode for StreamingHeader {
     fn encode(&self, w: &mut impl Writer) {
         w.u8(self.kind.to_wire());

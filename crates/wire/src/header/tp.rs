@@ -1,20 +1,16 @@
-//! The transport's header: which cluster a message belongs to (WIRE §5.4), and round-trip probes.
+//! The transport header, which carries the cluster name and round-trip probes.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 use bytes::Bytes;
 
-/// Which cluster a message belongs to; also carries round-trip probes.
+/// Transport header: the cluster of a message and an optional round-trip probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TpHeader {
-    /// Cluster name as its bytes (ASCII), shared by all messages of a channel; `None` is null.
+    /// The cluster name in ASCII, or `None` for null. All messages of a channel share the buffer.
     pub cluster: Option<Bytes>,
-    /// Ordinary message or probe.
+    /// The round-trip probe, if any.
     pub rtt: Rtt,
 }
 
@@ -23,9 +19,9 @@ pub struct TpHeader {
 pub enum Rtt {
     /// Not a probe.
     None,
-    /// Please answer with this index.
+    /// A probe request with the index to echo.
     Request(i32),
-    /// The answer.
+    /// A probe response with the echoed index.
     Response(i32),
 }
 
@@ -34,7 +30,7 @@ pub enum Rtt {
 /// | bytes | field |
 /// |-------|-------|
 /// | astr | cluster |
-/// | 1 | 0 ordinary, 1 probe, 2 answer |
+/// | 1 | 0 ordinary, 1 probe request, 2 probe response |
 /// | 4 | index, unless ordinary |
 impl Encode for TpHeader {
     fn encode(&self, w: &mut impl Writer) {

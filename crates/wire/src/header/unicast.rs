@@ -1,44 +1,40 @@
-//! Reliable unicast (WIRE §15): the header of UNICAST3 and UNICAST4.
+//! The header of the reliable unicast protocols UNICAST3 and UNICAST4.
 
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
 use crate::error::DecodeErrorKind;
 use crate::primitive::WriteExt;
+use crate::{Decode, Decoded, Encode, Reader, Writer};
 
-/// Reliable unicast.
+/// Reliable unicast header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnicastHeader {
-    /// 0: a message.
+    /// 0: a data message.
     Data {
-        /// Its number.
+        /// The seqno of the message.
         seqno: i64,
-        /// The sender's connection.
+        /// The sender's connection id.
         conn_id: i16,
-        /// First of the connection.
+        /// Whether this is the first message of the connection.
         first: bool,
     },
     /// 1: cumulative acknowledgement.
     Ack {
-        /// Highest number delivered.
+        /// The highest seqno delivered.
         seqno: i64,
-        /// The connection of the member that is acknowledged.
+        /// The connection id of the member whose messages are acknowledged.
         conn_id: i16,
-        /// Grows with every acknowledgement of a member.
+        /// A counter that increases with every acknowledgement that the member sends.
         timestamp: i32,
     },
-    /// 2: I do not know this connection: start it again.
+    /// 2: the receiver does not know the connection and asks the sender to start it again.
     SendFirstSeqno {
-        /// As in `Ack`.
+        /// The same counter as in `Ack`.
         timestamp: i32,
     },
-    /// 3: please resend what the payload lists.
+    /// 3: a request to retransmit the seqnos in the payload.
     XmitReq,
-    /// 4: the connection is closed.
+    /// 4: closes a connection.
     Close {
-        /// Which.
+        /// The id of the closed connection.
         conn_id: i16,
     },
 }

@@ -1,30 +1,24 @@
-//! Verification of a suspect (WIRE §12.3).
+//! The header of VERIFY_SUSPECT and VERIFY_SUSPECT2.
 
 use super::kinds::wire_kinds;
-use crate::Address;
-use crate::Decode;
-use crate::Decoded;
-use crate::Encode;
-use crate::Reader;
-use crate::Writer;
-use crate::address_codec::decode_addr;
-use crate::address_codec::encode_addr;
+use crate::address_codec::{decode_addr, encode_addr};
+use crate::{Address, Decode, Decoded, Encode, Reader, Writer};
 
-/// Verification of a suspect.
+/// The header of a message that checks whether a suspected member is alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifyHeader {
-    /// Question or answer.
+    /// Request or response.
     pub kind: VerifyKind,
-    /// Question: who asks. Answer: who is alive.
+    /// The requester in a request, or the live member in a response.
     pub from: Option<Address>,
 }
 
 /// Kinds of [`VerifyHeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyKind {
-    /// 1
+    /// 1: a liveness request to the suspected member.
     AreYouDead,
-    /// 2
+    /// 2: the response of the suspected member.
     IAmNotDead,
 }
 

@@ -1,22 +1,14 @@
-//! Live traffic of Java members: every packet decodes and encodes to the bytes that were sent.
+//! Checks that every packet captured from JGroups members decodes and re-encodes to the same bytes.
 #![allow(clippy::unwrap_used, reason = "the captures are part of the test")]
 
 use crate::net;
 
 use bytes::Bytes;
-use net::Capture;
-use net::Datagram;
-use net::Stream;
-use rgroups_wire::Decode;
-use rgroups_wire::DecodeErrorKind;
-use rgroups_wire::Encode;
-use rgroups_wire::Frame;
-use rgroups_wire::tcp::FdSock2Frame;
-use rgroups_wire::tcp::Handshake;
-use rgroups_wire::tcp::StreamDecoder;
-use rgroups_wire::tcp::StreamItem;
+use net::{Capture, Datagram, Stream};
+use rgroups_wire::tcp::{FdSock2Frame, Handshake, StreamDecoder, StreamItem};
+use rgroups_wire::{Decode, DecodeErrorKind, Encode, Frame};
 
-/// Everything of one capture.
+/// The results for one capture.
 #[derive(Default, Debug, PartialEq)]
 struct Tally {
     datagrams: usize,
@@ -24,15 +16,15 @@ struct Tally {
     fd_sock2_frames: usize,
     handshakes: usize,
     graceful_closes: usize,
-    /// Packets that encoded to the bytes that were sent.
+    /// The number of packets that re-encoded to the captured bytes.
     reencoded: usize,
-    /// Packets that the test does not read, and why.
+    /// The skipped packets, each with the reason.
     skipped: Vec<String>,
     failures: Vec<String>,
 }
 
-/// The captures, and what they hold. Streams of the GossipRouter (no handshake, another framing of
-/// what is inside) are counted as skipped.
+/// The captures by name. GossipRouter streams have no handshake and use different framing, so they
+/// are counted as skipped.
 const CAPTURES: &[(&str, &[u8])] = &[
     ("tcp3-join-leave", include_bytes!("../../testdata/captures/tcp3-join-leave.pcap")),
     ("tcp3-crash", include_bytes!("../../testdata/captures/tcp3-crash.pcap")),
@@ -64,7 +56,7 @@ const CAPTURES: &[(&str, &[u8])] = &[
 const MAX_FRAME: usize = 1 << 20;
 
 #[test]
-fn captured_packets_decode_and_encode_to_the_same_bytes() {
+fn captured_packets_round_trip() {
     let mut total = Tally::default();
     for (name, pcap) in CAPTURES {
         let tally = read(&Capture::parse(pcap));
@@ -78,7 +70,7 @@ fn captured_packets_decode_and_encode_to_the_same_bytes() {
         total.skipped.extend(tally.skipped);
         total.failures.extend(tally.failures.into_iter().map(|f| format!("{name}: {f}")));
     }
-    println!("in all: {total:?}");
+    println!("total: {total:?}");
     assert!(total.failures.is_empty(), "\n{}", total.failures.join("\n"));
     assert_eq!(
         total.reencoded,
@@ -99,28 +91,28 @@ fn read(capture: &Capture) -> Tally {
 }
 
 fn read_datagram(datagram: &Datagram, tally: &mut Tally) {
-    if same_bytes::<FrameOf>(&datagram.payload, &datagram.name, tally) {
+    if check_round_trip::<DecodableFrame>(&datagram.payload, &datagram.name, tally) {
         tally.datagrams += 1;
     }
 }
 
-/// Both directions of a connection. The side that connected starts with a handshake; whether the
-/// frames are packets or those of FD_SOCK2 shows in the first one.
-fn read_connection([there, back]: &[Stream; 2], tally: &mut Tally) {
-    if there.bytes.is_empty() && back.bytes.is_empty() {
+/// Checks both directions of a connection. The connecting side starts with a handshake. The first
+/// byte of a frame distinguishes packets from FD_SOCK2 frames.
+fn read_connection([outbound, inbound]: &[Stream; 2], tally: &mut Tally) {
+    if outbound.bytes.is_empty() && inbound.bytes.is_empty() {
         return;
     }
-    if !there.bytes.starts_with(b"bela") {
-        let why = match (there.gaps, there.bytes.is_empty()) {
+    if !outbound.bytes.starts_with(b"bela") {
+        let reason = match (outbound.gaps, outbound.bytes.is_empty()) {
             (true, _) => "bytes are missing in the capture",
-            (false, true) => "only answers",
+            (false, true) => "only the inbound direction was captured",
             (false, false) => "no handshake: GossipRouter",
         };
-        tally.skipped.push(format!("{} ({} bytes): {why}", there.name, there.bytes.len()));
+        tally.skipped.push(format!("{} ({} bytes): {reason}", outbound.name, outbound.bytes.len()));
         return;
     }
-    read_stream(there, StreamDecoder::acceptor(MAX_FRAME), tally);
-    read_stream(back, StreamDecoder::connector(MAX_FRAME), tally);
+    read_stream(outbound, StreamDecoder::acceptor(MAX_FRAME), tally);
+    read_stream(inbound, StreamDecoder::connector(MAX_FRAME), tally);
 }
 
 fn read_stream(stream: &Stream, mut decoder: StreamDecoder, tally: &mut Tally) {
@@ -132,16 +124,16 @@ fn read_stream(stream: &Stream, mut decoder: StreamDecoder, tally: &mut Tally) {
             Ok(Some(StreamItem::Handshake(h))) => {
                 tally.handshakes += 1;
                 let bytes = stream.bytes.slice(..h.encoded_len());
-                same_bytes::<Handshake>(&bytes, &stream.name, tally);
+                check_round_trip::<Handshake>(&bytes, &stream.name, tally);
             }
             Ok(Some(StreamItem::Frame(frame))) => {
-                // A packet starts with a version; a bare message with a leading byte below 4.
+                // A packet starts with a version, and a bare message with a leading byte below 4.
                 if frame[0] < 4 {
                     tally.fd_sock2_frames += 1;
-                    same_bytes::<FdSock2Frame>(&frame, &stream.name, tally);
+                    check_round_trip::<FdSock2Frame>(&frame, &stream.name, tally);
                 } else {
                     tally.packets_in_streams += 1;
-                    same_bytes::<FrameOf>(&frame, &stream.name, tally);
+                    check_round_trip::<DecodableFrame>(&frame, &stream.name, tally);
                 }
             }
             Ok(Some(StreamItem::GracefulClose)) => tally.graceful_closes += 1,
@@ -158,24 +150,24 @@ fn read_stream(stream: &Stream, mut decoder: StreamDecoder, tally: &mut Tally) {
     }
 }
 
-/// A packet as a type with the trait of the others.
-struct FrameOf(Frame);
+/// Adapts `Frame` to the `Decode` trait.
+struct DecodableFrame(Frame);
 
-impl Decode for FrameOf {
+impl Decode for DecodableFrame {
     fn decode(r: &mut rgroups_wire::Reader) -> rgroups_wire::Decoded<Self> {
-        Frame::decode(r.rest()).map(FrameOf)
+        Frame::decode(r.rest()).map(DecodableFrame)
     }
 }
 
-impl Encode for FrameOf {
+impl Encode for DecodableFrame {
     fn encode(&self, w: &mut impl rgroups_wire::Writer) {
         self.0.encode(w);
         assert!(!rgroups_wire::show_frame(&self.0).is_empty());
     }
 }
 
-/// Decodes and encodes again. False if it is a packet of something that this crate does not know.
-fn same_bytes<T: Decode + Encode>(bytes: &Bytes, name: &str, tally: &mut Tally) -> bool {
+/// Decodes and re-encodes `bytes`. Returns `false` if they contain an unknown header.
+fn check_round_trip<T: Decode + Encode>(bytes: &Bytes, name: &str, tally: &mut Tally) -> bool {
     match T::from_bytes(bytes.clone()) {
         Ok(value) if value.to_bytes() == bytes => tally.reencoded += 1,
         Ok(_) => tally.failures.push(format!("{name}: {} bytes changed", bytes.len())),

@@ -1,29 +1,11 @@
-//! Packets: what the sender's fast path writes, what a receiver makes of lists, and how they look.
+//! Tests of packets: the sender's fast path, decoding of lists, and text rendering.
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::DecodeErrorKind;
-use rgroups_wire::Digest;
-use rgroups_wire::Encode;
-use rgroups_wire::Flags;
-use rgroups_wire::Frame;
-use rgroups_wire::FrameBody;
-use rgroups_wire::FrameWriter;
-use rgroups_wire::Header;
-use rgroups_wire::MAX_MESSAGES;
-use rgroups_wire::Message;
-use rgroups_wire::Object;
-use rgroups_wire::ProtId;
-use rgroups_wire::SeqnoList;
-use rgroups_wire::Uuid;
-use rgroups_wire::Value;
-use rgroups_wire::Version;
-use rgroups_wire::header::NakAckHeader;
-use rgroups_wire::header::Rtt;
-use rgroups_wire::header::TpHeader;
-use rgroups_wire::show_frame;
+use bytes::{Bytes, BytesMut};
+use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
+use rgroups_wire::{
+    Address, Body, DecodeErrorKind, Digest, Encode, Flags, Frame, FrameBody, FrameWriter, Header,
+    MAX_MESSAGES, Message, Object, ProtId, SeqnoList, Uuid, Value, Version, show_frame,
+};
 
 fn member(n: u64) -> Address {
     Uuid::new(n << 32, n).into()
@@ -42,7 +24,7 @@ fn message(seqno: i64, src: u64, text: &'static str) -> Message {
 
 fn list(messages: Vec<Message>) -> Frame {
     Frame {
-        version: Version::OURS,
+        version: Version::CURRENT,
         multicast: true,
         body: FrameBody::List {
             dest: None,
@@ -54,7 +36,7 @@ fn list(messages: Vec<Message>) -> Frame {
 }
 
 #[test]
-fn the_fast_path_writes_what_a_frame_encodes_to() {
+fn frame_writer_matches_frame_encoding() {
     let messages = vec![message(1, 1, "one"), message(2, 2, "two")];
     let (src, mut fast) = (member(1), BytesMut::new());
     let writer = FrameWriter::new(None, &src, b"demo");
@@ -68,12 +50,12 @@ fn the_fast_path_writes_what_a_frame_encodes_to() {
     let mut fast = BytesMut::new();
     writer.encode_single(&one, &mut fast);
     assert_eq!(writer.single_len(&one), fast.len());
-    let frame = Frame { version: Version::OURS, multicast: true, body: FrameBody::Single(one) };
+    let frame = Frame { version: Version::CURRENT, multicast: true, body: FrameBody::Single(one) };
     assert_eq!(fast, frame.to_bytes());
 }
 
 #[test]
-fn messages_of_a_list_take_its_addresses_unless_they_name_their_source() {
+fn listed_messages_inherit_list_addresses() {
     let mut frame = list(vec![message(1, 1, "one"), message(2, 2, "two")]);
     let FrameBody::List { dest, .. } = &mut frame.body else { unreachable!() };
     *dest = Some(member(9));
@@ -84,7 +66,7 @@ fn messages_of_a_list_take_its_addresses_unless_they_name_their_source() {
 }
 
 #[test]
-fn a_message_of_a_list_cannot_claim_another_destination() {
+fn listed_message_cannot_override_destination() {
     let mut out = BytesMut::new();
     let src = member(1);
     let writer = FrameWriter::new(None, &src, b"demo");
@@ -106,7 +88,7 @@ fn payloads_are_slices_of_the_packet() {
 }
 
 #[test]
-fn an_incompatible_version_is_told_before_anything_else() {
+fn incompatible_version_is_reported_first() {
     let packet = Bytes::from_static(&[0x20, 0x00, 0xff]);
     let error = Frame::decode(packet).unwrap_err();
     assert_eq!(error.kind, DecodeErrorKind::Version(0x2000));
@@ -114,12 +96,12 @@ fn an_incompatible_version_is_told_before_anything_else() {
 }
 
 #[test]
-fn messages_nest_to_the_limit_and_not_deeper() {
+fn nesting_depth_is_limited() {
     let nested = |levels: usize| {
         let inner = (0..levels)
             .fold(Message::default(), |m, _| Message::multicast(Body::Composite(vec![m])));
         let body = FrameBody::Single(inner);
-        Frame { version: Version::OURS, multicast: true, body }.to_bytes()
+        Frame { version: Version::CURRENT, multicast: true, body }.to_bytes()
     };
     let limit = usize::from(rgroups_wire::reader::MAX_DEPTH);
     assert!(Frame::decode(nested(limit)).is_ok());
@@ -128,17 +110,17 @@ fn messages_nest_to_the_limit_and_not_deeper() {
 }
 
 #[test]
-fn a_user_message_is_readable_alone_and_not_in_a_list() {
+fn user_message_decodes_alone_but_not_in_a_list() {
     let user = Message::multicast(Body::User(40, Bytes::from_static(b"mine")));
     let single =
-        Frame { version: Version::OURS, multicast: true, body: FrameBody::Single(user.clone()) };
+        Frame { version: Version::CURRENT, multicast: true, body: FrameBody::Single(user.clone()) };
     assert_eq!(Frame::decode(single.to_bytes()), Ok(single));
     let error = Frame::decode(list(vec![user]).to_bytes()).unwrap_err();
     assert_eq!(error.kind, DecodeErrorKind::BadTag(40));
 }
 
 #[test]
-fn lengths_are_those_that_java_counts() {
+fn payload_lengths_match_jgroups() {
     let length = |body| Message::multicast(body).length();
     assert_eq!(length(Body::Empty), 0);
     assert_eq!(length(Body::Bytes(None)), 0);
@@ -155,7 +137,7 @@ fn lengths_are_those_that_java_counts() {
 }
 
 #[test]
-fn a_packet_is_shown_as_a_tree_with_hostile_text_escaped() {
+fn rendered_packet_escapes_control_characters() {
     let mut m = message(12, 1, "ab\u{1b}[31m");
     m.flags = Flags::NO_FC | Flags::OOB | Flags::from_bits_retain(0x200);
     assert_eq!(m.to_string(), "00000001 → <all> NAKACK2:MSG#12 TP:demo [OOB|NO_FC|0x0200] 7 bytes");
@@ -167,15 +149,15 @@ fn a_packet_is_shown_as_a_tree_with_hostile_text_escaped() {
     assert!(!text.contains('\u{1b}'));
 }
 
-/// Empty messages take seven bytes each: what a large frame could hold of them would occupy every
+/// An empty message takes seven bytes, so without the limit a large frame could occupy every
 /// protocol for seconds.
 #[test]
-fn a_packet_holds_so_many_messages_and_not_one_more() {
+fn messages_per_packet_are_limited() {
     let packet = |n: usize| list(vec![Message::default(); n]).to_bytes();
     assert_eq!(Frame::decode(packet(MAX_MESSAGES)).map(|f| f.messages().len()), Ok(MAX_MESSAGES));
     let error = Frame::decode(packet(MAX_MESSAGES + 1)).unwrap_err();
     assert_eq!(error.kind, DecodeErrorKind::TooLong(MAX_MESSAGES as u64 + 1));
     let half = Message::multicast(Body::Composite(vec![Message::default(); MAX_MESSAGES / 2]));
     let nested = list(vec![half.clone(), half]).to_bytes();
-    assert!(Frame::decode(nested).is_err(), "those within messages count");
+    assert!(Frame::decode(nested).is_err(), "nested messages count towards the limit");
 }

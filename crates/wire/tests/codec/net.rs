@@ -1,15 +1,15 @@
-//! A small reader of pcap files: IPv4 with fragments, UDP, TCP streams put together.
+//! A minimal pcap reader with IPv4 fragment reassembly, UDP, and TCP stream reassembly.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-/// What a capture holds.
+/// The traffic in a capture file.
 pub(crate) struct Capture {
-    /// UDP payloads in the order of their completion.
+    /// The UDP payloads, in the order in which reassembly completed.
     pub(crate) datagrams: Vec<Datagram>,
-    /// The two directions of every TCP connection, that of the side which connected first.
+    /// Both directions of every TCP connection, starting with the direction from the connecting
+    /// side.
     pub(crate) connections: Vec<[Stream; 2]>,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Datagram {
 pub(crate) struct Stream {
     pub(crate) name: String,
     pub(crate) bytes: Bytes,
-    /// Some bytes are not in the capture; `bytes` ends before them.
+    /// Whether bytes are missing from the capture. `bytes` ends at the first gap.
     pub(crate) gaps: bool,
 }
 
@@ -33,18 +33,18 @@ const LINK_RAW: u32 = 101;
 const LINK_COOKED: u32 = 113;
 const LINK_COOKED2: u32 = 276;
 
-/// Offset, whether more follow, and the bytes.
+/// An IP fragment: offset, more-fragments flag and data.
 type Fragment = (usize, bool, Bytes);
 
-/// Source and destination.
-type Ends = (Ipv4Addr, u16, Ipv4Addr, u16);
+/// Source address and port, destination address and port.
+type Endpoints = (Ipv4Addr, u16, Ipv4Addr, u16);
 
-/// Segments of one direction: those with a SYN start a connection.
+/// The segments of one direction of a connection. A SYN starts a new connection.
 #[derive(Default)]
 struct Segments {
     first_seq: Option<u32>,
-    opened_here: bool,
-    /// Payload by offset from the first byte.
+    initiator: bool,
+    /// The payloads by offset from the start of the stream.
     data: BTreeMap<u32, Bytes>,
 }
 
@@ -52,15 +52,15 @@ struct Segments {
 struct Assembler {
     fragments: BTreeMap<(Ipv4Addr, Ipv4Addr, u8, u16), Vec<Fragment>>,
     datagrams: Vec<Datagram>,
-    /// Finished and open directions; a new SYN on the same ends starts a new one.
-    directions: Vec<(Ends, Segments)>,
+    /// All directions, finished or open. A new SYN between the same endpoints starts a new one.
+    directions: Vec<(Endpoints, Segments)>,
 }
 
 impl Capture {
     /// Reads a little-endian pcap file.
     pub(crate) fn parse(file: &[u8]) -> Capture {
         let file = Bytes::copy_from_slice(file);
-        let word = |at: usize| u32::from_le_bytes(file[at..at + 4].try_into().unwrap());
+        let word = |at: usize| u32::from_le_bytes(file[at..at + 4].try_into().expect("four bytes"));
         assert!(matches!(word(0), 0xa1b2_c3d4 | 0xa1b2_3c4d), "not a little-endian pcap file");
         let link_header = match word(20) {
             LINK_ETHERNET => 14,
@@ -73,7 +73,7 @@ impl Capture {
         let mut at = 24;
         while at + 16 <= file.len() {
             let captured = word(at + 8) as usize;
-            assert_eq!(captured, word(at + 12) as usize, "packets are captured whole");
+            assert_eq!(captured, word(at + 12) as usize, "captured packet is truncated");
             assembler.ip(file.slice(at + 16 + link_header..at + 16 + captured));
             at += 16 + captured;
         }
@@ -107,43 +107,43 @@ impl Assembler {
         let key = (src, dst, protocol, id);
         let parts = self.fragments.entry(key).or_default();
         parts.push((offset, more, payload));
-        if let Some(whole) = whole(parts) {
+        if let Some(whole) = reassemble(parts) {
             self.fragments.remove(&key);
             self.transport(protocol, src, dst, whole);
         }
     }
 
     fn transport(&mut self, protocol: u8, src: Ipv4Addr, dst: Ipv4Addr, data: Bytes) {
-        let ends = (src, be16(&data, 0), dst, be16(&data, 2));
+        let endpoints = (src, be16(&data, 0), dst, be16(&data, 2));
         match protocol {
             17 => {
-                let name = format!("udp {src}:{} > {dst}:{}", ends.1, ends.3);
+                let name = format!("udp {src}:{} > {dst}:{}", endpoints.1, endpoints.3);
                 self.datagrams.push(Datagram { name, payload: data.slice(8..) });
             }
-            6 => self.tcp(ends, &data),
+            6 => self.tcp(endpoints, &data),
             _ => {}
         }
     }
 
-    fn tcp(&mut self, ends: Ends, segment: &Bytes) {
+    fn tcp(&mut self, endpoints: Endpoints, segment: &Bytes) {
         let seq = be32(segment, 4);
         let header = usize::from(segment[12] >> 4) * 4;
         let (syn, ack) = (segment[13] & 2 != 0, segment[13] & 16 != 0);
         let payload = segment.slice(header..);
-        let known = self.directions.iter().rposition(|(e, _)| *e == ends);
+        let known = self.directions.iter().rposition(|(e, _)| *e == endpoints);
         let repeated =
             known.is_some_and(|i| self.directions[i].1.first_seq == Some(seq.wrapping_add(1)));
         let i = match known {
             Some(i) if !syn || repeated => i,
             _ => {
-                self.directions.push((ends, Segments::default()));
+                self.directions.push((endpoints, Segments::default()));
                 self.directions.len() - 1
             }
         };
         let direction = &mut self.directions[i].1;
         if syn {
             direction.first_seq = Some(seq.wrapping_add(1));
-            direction.opened_here = !ack;
+            direction.initiator = !ack;
             return;
         }
         let first = *direction.first_seq.get_or_insert(seq);
@@ -154,25 +154,25 @@ impl Assembler {
 
     /// Pairs the directions of each connection, in the order in which they appeared.
     fn finish(self) -> Capture {
-        let mut unpaired: Vec<(Ends, bool, Stream)> = Vec::new();
+        let mut unpaired: Vec<(Endpoints, bool, Stream)> = Vec::new();
         let mut connections = Vec::new();
-        for (ends, segments) in self.directions {
-            let opened_here = segments.opened_here;
-            let stream = segments.stream(ends);
-            let other = (ends.2, ends.3, ends.0, ends.1);
-            match unpaired.iter().position(|(e, opened, _)| *e == other && *opened != opened_here) {
+        for (endpoints, segments) in self.directions {
+            let initiator = segments.initiator;
+            let stream = segments.stream(endpoints);
+            let other = (endpoints.2, endpoints.3, endpoints.0, endpoints.1);
+            match unpaired.iter().position(|(e, opened, _)| *e == other && *opened != initiator) {
                 Some(i) => {
                     let (_, _, partner) = unpaired.remove(i);
-                    connections.push(match opened_here {
+                    connections.push(match initiator {
                         true => [stream, partner],
                         false => [partner, stream],
                     });
                 }
-                None => unpaired.push((ends, opened_here, stream)),
+                None => unpaired.push((endpoints, initiator, stream)),
             }
         }
-        for (_, opened_here, stream) in unpaired {
-            connections.push(match opened_here {
+        for (_, initiator, stream) in unpaired {
+            connections.push(match initiator {
                 true => [stream, Stream::default()],
                 false => [Stream::default(), stream],
             });
@@ -182,12 +182,12 @@ impl Assembler {
 }
 
 impl Segments {
-    fn stream(self, (src, src_port, dst, dst_port): Ends) -> Stream {
+    fn stream(self, (src, src_port, dst, dst_port): Endpoints) -> Stream {
         let mut bytes = BytesMut::new();
         let mut gaps = false;
         for (at, data) in self.data {
             match (bytes.len() as u32).checked_sub(at) {
-                // A repeated segment: only what is new counts.
+                // Append only the new bytes of a retransmitted segment.
                 Some(seen) => bytes.extend_from_slice(data.get(seen as usize..).unwrap_or(&[])),
                 None => {
                     gaps = true;
@@ -200,8 +200,8 @@ impl Segments {
     }
 }
 
-/// The payload that the fragments make up, once all are there.
-fn whole(parts: &mut [Fragment]) -> Option<Bytes> {
+/// Returns the reassembled payload once all fragments are present.
+fn reassemble(parts: &mut [Fragment]) -> Option<Bytes> {
     parts.sort_by_key(|(offset, _, _)| *offset);
     let mut whole = BytesMut::new();
     for (offset, _, data) in parts.iter() {

@@ -1,25 +1,12 @@
-//! Rows: the bytes are those of a list of messages, and whatever is not exactly a row is none.
-#![allow(clippy::unwrap_used, reason = "the packets are made here")]
+//! Tests of message runs: a run encodes like a message list, and no other packet decodes as a run.
+#![allow(clippy::unwrap_used, reason = "the packets are built by the test")]
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::Encode;
-use rgroups_wire::Flags;
-use rgroups_wire::Frame;
-use rgroups_wire::FrameBody;
-use rgroups_wire::Header;
-use rgroups_wire::Message;
-use rgroups_wire::ProtId;
-use rgroups_wire::RunStart;
-use rgroups_wire::Uuid;
-use rgroups_wire::Version;
-use rgroups_wire::Wrapped;
-use rgroups_wire::fuzzing;
-use rgroups_wire::header::NakAckHeader;
-use rgroups_wire::header::Rtt;
-use rgroups_wire::header::TpHeader;
+use bytes::{Bytes, BytesMut};
+use rgroups_wire::header::{NakAckHeader, Rtt, TpHeader};
+use rgroups_wire::{
+    Address, Body, Context, Encode, Flags, Frame, FrameBody, Header, Message, ProtId, RunStart,
+    Uuid, Version, Wrapped, fuzzing,
+};
 
 const FROM: Uuid = Uuid::new(7 << 32, 7);
 const DEMO: Bytes = Bytes::from_static(b"demo");
@@ -48,30 +35,30 @@ fn list(prot: ProtId, first: i64, n: usize) -> Vec<Message> {
 fn packet(messages: Vec<Message>) -> Bytes {
     let body =
         FrameBody::List { dest: None, src: Some(FROM.into()), cluster: Some(DEMO), messages };
-    Frame { version: Version::OURS, multicast: true, body }.to_bytes()
+    Frame { version: Version::CURRENT, multicast: true, body }.to_bytes()
 }
 
 #[test]
-fn a_row_is_written_as_the_list_of_its_messages_and_read_from_it() {
-    // Numbers around each change of their encoded length, and the ids of all dialects.
+fn run_encoding_matches_message_list() {
+    // Cover seqnos around each change of the encoded length, and both header classes.
     for first in [1, 250, 65_530, (1 << 31) - 5, i64::MAX - 30] {
         for prot in [ProtId::NAKACK2, ProtId::NAKACK4] {
             let bytes = packet(list(prot, first, 20));
-            let row = start(prot, first);
+            let run = start(prot, first);
             let mut written = BytesMut::new();
-            row.encode(&payloads(20), &mut written);
+            run.encode(Context::default(), &payloads(20), &mut written);
             assert_eq!(written, bytes);
             let each = payloads(20).into_iter().zip(first..);
-            let length = each.map(|(p, n)| row.listed_len(n, &p)).sum::<usize>();
-            assert_eq!(row.list_start_len() + length, bytes.len());
-            assert_eq!(RunStart::decode(&bytes), Some((row, payloads(20))));
+            let length = each.map(|(p, n)| run.listed_len(n, &p)).sum::<usize>();
+            assert_eq!(run.list_start_len() + length, bytes.len());
+            assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads(20))));
             fuzzing::frame(&bytes);
         }
     }
 }
 
 #[test]
-fn what_is_not_exactly_a_row_is_none() {
+fn other_lists_do_not_decode_as_runs() {
     let with = |change: &dyn Fn(&mut Vec<Message>)| {
         let mut messages = list(ProtId::NAKACK2, 10, 5);
         change(&mut messages);
@@ -80,7 +67,7 @@ fn what_is_not_exactly_a_row_is_none() {
     let foreign = TpHeader { cluster: Some(Bytes::from_static(b"else")), rtt: Rtt::None };
     let probe = TpHeader { cluster: Some(DEMO), rtt: Rtt::Request(1) };
     let tp = |h: &TpHeader| Header::Tp(h.clone());
-    let resent = Header::NakAck(NakAckHeader::XmitRsp(12));
+    let retransmitted = Header::NakAck(NakAckHeader::XmitRsp(12));
     let others: [(&str, Bytes); 12] = [
         ("a gap", with(&|m| drop(m.remove(2)))),
         ("flags", with(&|m| m[2].flags = Flags::OOB)),
@@ -90,38 +77,38 @@ fn what_is_not_exactly_a_row_is_none() {
         ("another type", with(&|m| m[2].body = Body::Empty)),
         ("another cluster", with(&|m| m[2].headers.put(ProtId::TP, tp(&foreign)))),
         ("a probe", with(&|m| m[2].headers.put(ProtId::TP, tp(&probe)))),
-        ("sent again", with(&|m| m[2].headers.put(ProtId::NAKACK2, resent.clone()))),
-        ("a header more", with(&|m| m[2].headers.put(ProtId::RSVP, Header::Heartbeat))),
-        ("another dialect", with(&|m| m[2] = message(ProtId::NAKACK4, 12, Bytes::from("x")))),
-        ("nothing", with(&|m| m.clear())),
+        ("retransmission", with(&|m| m[2].headers.put(ProtId::NAKACK2, retransmitted.clone()))),
+        ("extra header", with(&|m| m[2].headers.put(ProtId::RSVP, Header::Heartbeat))),
+        ("another protocol", with(&|m| m[2] = message(ProtId::NAKACK4, 12, Bytes::from("x")))),
+        ("empty list", with(&|m| m.clear())),
     ];
-    for (what, bytes) in others {
-        assert_eq!(RunStart::decode(&bytes), None, "{what}");
-        assert!(Frame::decode(bytes).is_ok(), "{what}");
+    for (case, bytes) in others {
+        assert_eq!(RunStart::decode(Context::default(), &bytes), None, "{case}");
+        assert!(Frame::decode(bytes).is_ok(), "{case}");
     }
-    let to_one = FrameBody::List {
+    let unicast = FrameBody::List {
         dest: Some(Address::Uuid(FROM)),
         src: Some(FROM.into()),
         cluster: Some(DEMO),
         messages: list(ProtId::NAKACK2, 1, 3),
     };
-    let to_one = Frame { version: Version::OURS, multicast: false, body: to_one }.to_bytes();
-    assert_eq!(RunStart::decode(&to_one), None);
+    let unicast = Frame { version: Version::CURRENT, multicast: false, body: unicast }.to_bytes();
+    assert_eq!(RunStart::decode(Context::default(), &unicast), None);
 }
 
 #[test]
-fn a_row_that_is_cut_or_followed_by_something_is_none() {
+fn truncated_or_extended_run_is_rejected() {
     let bytes = packet(list(ProtId::NAKACK2, 300, 4));
     for n in 0..bytes.len() {
-        assert_eq!(RunStart::decode(&bytes.slice(..n)), None, "cut at {n}");
+        assert_eq!(RunStart::decode(Context::default(), &bytes.slice(..n)), None, "cut at {n}");
     }
     let mut longer = bytes.to_vec();
     longer.push(0);
-    assert_eq!(RunStart::decode(&longer.into()), None);
+    assert_eq!(RunStart::decode(Context::default(), &longer.into()), None);
 }
 
 #[test]
-fn damage_to_a_row_never_makes_it_something_that_a_frame_is_not() {
+fn corrupt_run_agrees_with_frame_decoder() {
     let bytes = packet(list(ProtId::NAKACK2, 300, 4));
     for at in 0..bytes.len() {
         for bit in 0..8 {
@@ -133,10 +120,10 @@ fn damage_to_a_row_never_makes_it_something_that_a_frame_is_not() {
 }
 
 #[test]
-fn a_row_of_wrapped_messages_is_their_list_and_whatever_is_changed_in_it_is_read_as_a_list_is() {
+fn wrapped_run_agrees_with_frame_codec() {
     let outer = |(seqno, number)| {
         let inner = Wrapped { sender: Uuid::new(3, number as u64), seqno, payload: b"ordered" };
-        assert!(inner.encoded_len() <= Wrapped::MOST_BEFORE + inner.payload.len());
+        assert!(inner.encoded_len() <= Wrapped::MAX_PREFIX_LEN + inner.payload.len());
         let plain = message(ProtId::NAKACK2, number, inner.to_bytes());
         let mut m = Message { headers: Default::default(), ..plain.clone() };
         m.headers.put(ProtId::SEQUENCER, inner.header());
@@ -145,15 +132,15 @@ fn a_row_of_wrapped_messages_is_their_list_and_whatever_is_changed_in_it_is_read
     };
     let (messages, payloads): (Vec<_>, Vec<_>) =
         [0, 255, 256, -1].into_iter().zip(9..).map(outer).unzip();
-    let (bytes, row) = (packet(messages), RunStart { wrapped: true, ..start(ProtId::NAKACK2, 9) });
+    let (bytes, run) = (packet(messages), RunStart { wrapped: true, ..start(ProtId::NAKACK2, 9) });
     let mut written = BytesMut::new();
-    row.encode(&payloads, &mut written);
+    run.encode(Context::default(), &payloads, &mut written);
     assert_eq!(written, bytes);
-    let length: usize = payloads.iter().map(|p| row.listed_len(9, p)).sum();
-    assert_eq!(row.list_start_len() + length, bytes.len());
-    assert_eq!(RunStart::decode(&bytes), Some((row, payloads)));
+    let length: usize = payloads.iter().map(|p| run.listed_len(9, p)).sum();
+    assert_eq!(run.list_start_len() + length, bytes.len());
+    assert_eq!(RunStart::decode(Context::default(), &bytes), Some((run, payloads)));
     for at in 0..bytes.len() {
-        assert_eq!(RunStart::decode(&bytes.slice(..at)), None, "cut at {at}");
+        assert_eq!(RunStart::decode(Context::default(), &bytes.slice(..at)), None, "cut at {at}");
         for flip in [0, 1, 2, 4, 0x80, 0xff] {
             let mut changed = bytes.to_vec();
             changed[at] ^= flip;

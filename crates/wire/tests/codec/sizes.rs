@@ -1,8 +1,8 @@
-//! Messages are moved often: their size is a decision, not an accident.
+//! Guards the in-memory size of messages, which are moved frequently.
 use core::mem::size_of;
 
 #[test]
-fn a_message_stays_small() {
+fn message_and_header_sizes_are_bounded() {
     assert!(size_of::<rgroups_wire::Header>() <= 48, "{}", size_of::<rgroups_wire::Header>());
     assert!(size_of::<rgroups_wire::Message>() <= 232, "{}", size_of::<rgroups_wire::Message>());
 }

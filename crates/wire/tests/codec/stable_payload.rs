@@ -1,23 +1,14 @@
-//! The payloads of STABLE between members of this toolkit: vectors written by hand from the layout,
-//! what is refused, sizes, and that reading gives back what was written.
+//! Tests of the rgroups STABLE payloads: hand-written vectors, invalid input, sizes and round
+//! trips.
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
 use crate::common;
 
 use bytes::Bytes;
-use common::Vector;
-use common::hex;
-use common::own_vectors;
-use common::unhex;
-use rgroups_wire::Address;
-use rgroups_wire::Changes;
-use rgroups_wire::Decode;
-use rgroups_wire::Digest;
-use rgroups_wire::Encode;
-use rgroups_wire::SeqnoPair;
-use rgroups_wire::StablePayload;
-use rgroups_wire::StablePayloadKind;
-use rgroups_wire::Uuid;
+use common::{Vector, extension_vectors, hex, unhex};
+use rgroups_wire::{
+    Address, Changes, Decode, Digest, Encode, SeqnoPair, StablePayload, StablePayloadKind, Uuid,
+};
 use serde_json::Value as Json;
 
 fn pairs(v: &Json, repeat: u64) -> Vec<SeqnoPair> {
@@ -28,7 +19,7 @@ fn pairs(v: &Json, repeat: u64) -> Vec<SeqnoPair> {
         .iter()
         .map(|p| SeqnoPair { delivered: n(&p[0]), received: n(&p[1]) })
         .collect();
-    // "repeat" is how often the first pair stands there.
+    // "repeat" is the number of occurrences of the first pair.
     let first = list[0];
     for _ in 1..repeat {
         list.insert(0, first);
@@ -65,8 +56,8 @@ fn changes(p: &StablePayload) -> &Changes {
 }
 
 #[test]
-fn the_vectors_are_written_and_read() {
-    for v in own_vectors() {
+fn stable_payload_vectors_round_trip() {
+    for v in extension_vectors() {
         let case = case(&v);
         assert_eq!(hex(&case.payload.to_bytes()), hex(&v.bytes), "{}", v.name);
         let read = StablePayload::from_bytes(v.bytes.clone()).unwrap();
@@ -77,29 +68,26 @@ fn the_vectors_are_written_and_read() {
 }
 
 #[test]
-fn what_makes_no_sense_is_an_error() {
-    for (why, bytes) in [
-        ("nothing", ""),
-        ("a kind of later", "04000100"),
-        ("tail repair has a codec of its own", "010000"),
-        ("a vector without a number", "0300000100"),
-        ("a vector that builds on itself", "0301010100"),
-        ("an id that nothing was written under", "02000104"),
-        ("a run beyond the members", "0200010100"),
+fn invalid_stable_payloads_are_rejected() {
+    for (reason, bytes) in [
+        ("empty payload", ""),
+        ("merge boundary has its own codec", "04000100"),
+        ("tail repair has its own codec", "010000"),
+        ("vector number 0", "0300000100"),
+        ("vector is its own base", "0301010100"),
+        ("undefined change id", "02000104"),
+        ("run exceeds the member count", "0200010100"),
         ("more members than a view can have", "0200808002"),
-        ("a number beyond 64 bits", "02ffffffffffffffffff0201"),
-        ("a byte too many", "020001000000"),
+        ("varint wider than 64 bits", "02ffffffffffffffffff0201"),
+        ("trailing bytes", "020001000000"),
     ] {
-        assert!(StablePayload::from_bytes(unhex(bytes)).is_err(), "{why}");
+        assert!(StablePayload::from_bytes(unhex(bytes)).is_err(), "{reason}");
     }
 }
 
 #[test]
-fn the_first_byte_tells_the_kinds_apart() {
-    use StablePayloadKind::MergeBoundary;
-    use StablePayloadKind::Report;
-    use StablePayloadKind::TailRepair;
-    use StablePayloadKind::Vector;
+fn first_byte_identifies_payload_kind() {
+    use StablePayloadKind::{MergeBoundary, Report, TailRepair, Vector};
     for kind in [TailRepair, Report, Vector, MergeBoundary] {
         assert_eq!(StablePayloadKind::of(&[kind.to_wire(), 9]), Some(kind));
     }
@@ -108,7 +96,7 @@ fn the_first_byte_tells_the_kinds_apart() {
 }
 
 #[test]
-fn a_list_is_applied_to_its_base_and_to_a_view_of_its_size_only() {
+fn changes_require_matching_base_and_view_size() {
     let base = [SeqnoPair { delivered: 5, received: 7 }; 3];
     let new = [SeqnoPair { delivered: 7, received: 7 }; 3];
     let changes = Changes::since(4, &base, &new).unwrap();
@@ -117,13 +105,13 @@ fn a_list_is_applied_to_its_base_and_to_a_view_of_its_size_only() {
     assert_eq!(changes.apply(Some(&base[..2]), 2), None);
     assert_eq!(changes.apply(None, 3), None);
     assert_eq!(Changes::full(&new).apply(Some(&base), 3), None);
-    assert_eq!(Changes::since(4, &base[..2], &new), None, "another number of members");
-    assert_eq!(Changes::since(4, &new, &base), None, "delivered numbers never go back");
+    assert_eq!(Changes::since(4, &base[..2], &new), None, "member count differs");
+    assert_eq!(Changes::since(4, &new, &base), None, "delivered seqno decreased");
 }
 
 #[test]
-fn pairs_that_are_none_are_refused_when_they_are_applied() {
-    // Delivered 2^63; received above it; a sum beyond 2^63 - 1.
+fn overflowing_pairs_are_rejected_on_apply() {
+    // A delivered seqno of 2^63, and a received seqno whose sum exceeds 2^63 - 1.
     for bytes in ["0200010280808080808080808001 00", "02000102ffffffffffffffff7f01"] {
         let payload = StablePayload::from_bytes(unhex(&bytes.replace(' ', ""))).unwrap();
         assert_eq!(changes(&payload).apply(None, 1), None);
@@ -131,8 +119,8 @@ fn pairs_that_are_none_are_refused_when_they_are_applied() {
 }
 
 #[test]
-fn a_few_bytes_that_claim_many_members_cost_nothing_until_the_view_fits() {
-    // 32,767 members, unchanged: nine bytes.
+fn large_member_count_is_not_expanded_on_decode() {
+    // Nine bytes that describe 32,767 unchanged members.
     let payload = StablePayload::from_bytes(unhex("0201ffff0101fdff01")).unwrap();
     assert_eq!(changes(&payload).members(), 32_767);
     assert_eq!(changes(&payload).apply(Some(&[]), 0), None);
@@ -150,7 +138,8 @@ impl Rng {
         (z ^ (z >> 31)) % n.max(1)
     }
 
-    /// A pair that is not before `old`: often the same, often one of few, sometimes any.
+    /// Returns a pair whose delivered seqno is not below that of `old`: often unchanged, often one
+    /// of a few common changes, sometimes arbitrary.
     fn after(&mut self, old: SeqnoPair) -> SeqnoPair {
         let limit = 1 << self.below(33);
         let (more, ahead) = match self.below(4) {
@@ -165,7 +154,7 @@ impl Rng {
 }
 
 #[test]
-fn reading_gives_back_what_was_written() {
+fn random_stable_payloads_round_trip() {
     let mut rng = Rng(11);
     for _ in 0..2_000 {
         let members = rng.below(40) as usize;
@@ -184,14 +173,14 @@ fn reading_gives_back_what_was_written() {
     }
 }
 
-fn java_form(pairs: &[SeqnoPair]) -> usize {
+fn jgroups_digest_len(pairs: &[SeqnoPair]) -> usize {
     let member = |i: usize| Address::from(Uuid::new(i as u64, !(i as u64)));
     let entries = pairs.iter().enumerate().map(|(i, p)| (member(i), *p)).collect();
     Digest { entries }.encoded_len()
 }
 
 #[test]
-fn of_five_hundred_members_490_alike_take_less_than_15_percent_of_the_form_of_jgroups() {
+fn similar_pairs_take_under_15_percent_of_a_digest() {
     let mut rng = Rng(3);
     let usual = SeqnoPair { delivered: 100_020, received: 100_022 };
     let mut all = vec![usual; 500];
@@ -200,15 +189,15 @@ fn of_five_hundred_members_490_alike_take_less_than_15_percent_of_the_form_of_jg
         all[rng.below(500) as usize] = SeqnoPair { delivered, received: delivered + 5 };
     }
     let payload = StablePayload::Vector { number: 1, changes: Changes::full(&all) };
-    let (ours, java) = (payload.encoded_len(), java_form(&all));
-    println!("500 members, 490 alike: {ours} bytes, JGroups {java}");
-    assert!(ours * 100 < java * 15, "{ours} of {java}");
+    let (compact, java) = (payload.encoded_len(), jgroups_digest_len(&all));
+    println!("500 members, 490 equal: {compact} bytes, JGroups {java}");
+    assert!(compact * 100 < java * 15, "{compact} of {java}");
     let read = StablePayload::from_bytes(payload.to_bytes()).unwrap();
     assert_eq!(changes(&read).apply(None, 500), Some(all));
 }
 
 #[test]
-fn a_changed_member_takes_at_most_six_bytes_and_an_unchanged_one_at_most_one() {
+fn delta_size_per_member_is_bounded() {
     let mut rng = Rng(17);
     for members in [10u64, 100, 500, 2_000] {
         for active in [0, 1, members / 10, members / 2, members] {
@@ -225,7 +214,7 @@ fn a_changed_member_takes_at_most_six_bytes_and_an_unchanged_one_at_most_one() {
             }
             let changes = Changes::since(9_999, &base, &next).unwrap();
             let (changed, size) = (changes.changed(), StablePayload::Report(changes).encoded_len());
-            // Kind, number of the base, number of members.
+            // Kind, base number and member count.
             let head = 1 + 2 + 2;
             assert_eq!(changed, active);
             assert!(
@@ -237,17 +226,17 @@ fn a_changed_member_takes_at_most_six_bytes_and_an_unchanged_one_at_most_one() {
 }
 
 #[test]
-fn a_report_of_a_hundred_on_nothing_stays_below_600_bytes() {
+fn full_report_of_100_members_fits_in_600_bytes() {
     let mut rng = Rng(5);
     let pair = |n| SeqnoPair { delivered: n, received: n + 3 };
     let all: Vec<_> = (0..100).map(|_| pair(99_000 + rng.below(2_000) as i64)).collect();
     let size = StablePayload::Report(Changes::full(&all)).encoded_len();
-    println!("100 members: {size} bytes, JGroups {}", java_form(&all));
+    println!("100 members: {size} bytes, JGroups {}", jgroups_digest_len(&all));
     assert!(size <= 600);
 }
 
 #[test]
-fn every_cut_of_a_large_payload_is_an_error() {
+fn truncated_stable_payload_is_an_error() {
     let mut rng = Rng(23);
     let all: Vec<_> = (0..200).map(|_| rng.after(SeqnoPair::default())).collect();
     let bytes: Bytes = StablePayload::Report(Changes::full(&all)).to_bytes();

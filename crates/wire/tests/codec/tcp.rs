@@ -1,30 +1,25 @@
-//! Connections as an acceptor and a connector see them.
+//! Tests of TCP stream decoding on the accepting and connecting sides.
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_wire::DecodeErrorKind;
-use rgroups_wire::Encode;
-use rgroups_wire::Version;
-use rgroups_wire::tcp::FdSock2Frame;
-use rgroups_wire::tcp::Handshake;
-use rgroups_wire::tcp::StreamDecoder;
-use rgroups_wire::tcp::StreamItem;
-use rgroups_wire::tcp::encode_frame_length;
-use rgroups_wire::tcp::encode_graceful_close;
+use bytes::{Bytes, BytesMut};
+use rgroups_wire::tcp::{
+    FdSock2Frame, Handshake, StreamDecoder, StreamItem, encode_frame_length, encode_graceful_close,
+};
+use rgroups_wire::{DecodeErrorKind, Encode, Version};
 use std::net::SocketAddr;
 
 fn handshake(version: Version, peer: &str) -> Bytes {
-    let peer: SocketAddr = peer.parse().expect("an address of this test");
+    let peer: SocketAddr = peer.parse().expect("valid socket address");
     Handshake { version, peer: peer.into() }.to_bytes()
 }
 
-/// Feeds `bytes` one at a time; how many it took until there was an error, and which.
+/// Feeds `bytes` one at a time. Returns the number of bytes fed up to the first error, and the
+/// error kind.
 fn first_error(bytes: &[u8]) -> Option<(usize, DecodeErrorKind)> {
     let mut stream = StreamDecoder::acceptor(1000);
     for (i, b) in bytes.iter().enumerate() {
         stream.push(Bytes::copy_from_slice(&[*b]));
         if let Err(e) = stream.next_item() {
-            assert_eq!(stream.next_item(), Err(e), "an error stays");
+            assert_eq!(stream.next_item(), Err(e), "the error must be repeated");
             return Some((i + 1, e.kind));
         }
     }
@@ -32,13 +27,13 @@ fn first_error(bytes: &[u8]) -> Option<(usize, DecodeErrorKind)> {
 }
 
 #[test]
-fn a_wrong_cookie_is_refused_at_its_first_wrong_byte() {
+fn wrong_cookie_is_rejected_at_first_wrong_byte() {
     assert_eq!(first_error(b"GET / HTTP/1.1"), Some((1, DecodeErrorKind::BadTag(b'G'.into()))));
     assert_eq!(first_error(b"belb"), Some((4, DecodeErrorKind::BadTag(b'b'.into()))));
 }
 
 #[test]
-fn another_minor_version_is_refused_and_another_micro_version_is_not() {
+fn handshake_checks_minor_but_not_micro_version() {
     let other = Version::new(5, 4, 6);
     let refused = first_error(&handshake(other, "127.0.0.1:7800"));
     assert_eq!(refused, Some((6, DecodeErrorKind::Version(other.0))));
@@ -46,8 +41,8 @@ fn another_minor_version_is_refused_and_another_micro_version_is_not() {
 }
 
 #[test]
-fn a_wrong_length_of_the_address_is_refused_when_it_is_seen() {
-    let mut bytes = handshake(Version::OURS, "127.0.0.1:7800").to_vec();
+fn wrong_address_length_is_rejected_immediately() {
+    let mut bytes = handshake(Version::CURRENT, "127.0.0.1:7800").to_vec();
     bytes[7] = 8;
     assert_eq!(first_error(&bytes), Some((8, DecodeErrorKind::TooLong(8))));
     bytes[7] = 7;
@@ -56,8 +51,8 @@ fn a_wrong_length_of_the_address_is_refused_when_it_is_seen() {
 }
 
 #[test]
-fn handshake_frames_and_close_come_out_however_the_stream_is_cut() {
-    let hello = handshake(Version::OURS, "[2001:db8::1]:7800");
+fn stream_items_do_not_depend_on_chunk_size() {
+    let hello = handshake(Version::CURRENT, "[2001:db8::1]:7800");
     assert_eq!(hello.len(), 31);
     let mut bytes = BytesMut::from(&hello[..]);
     for frame in [&b"one"[..], b"a second frame"] {
@@ -87,7 +82,7 @@ fn handshake_frames_and_close_come_out_however_the_stream_is_cut() {
 }
 
 #[test]
-fn a_frame_within_a_chunk_is_a_slice_of_it() {
+fn frame_within_one_chunk_is_not_copied() {
     let chunk = Bytes::from_static(&[0, 0, 0, 3, 1, 2, 3, 0, 0, 0, 1, 4]);
     let mut stream = StreamDecoder::connector(1000);
     stream.push(chunk.clone());
@@ -96,7 +91,7 @@ fn a_frame_within_a_chunk_is_a_slice_of_it() {
 }
 
 #[test]
-fn a_frame_at_the_limit_passes_and_one_beyond_is_refused() {
+fn frame_length_is_validated() {
     let outcome = |length: i32| {
         let mut stream = StreamDecoder::connector(1000);
         stream.push(Bytes::copy_from_slice(&length.to_be_bytes()));
@@ -109,7 +104,7 @@ fn a_frame_at_the_limit_passes_and_one_beyond_is_refused() {
 }
 
 #[test]
-fn an_announced_length_reserves_nothing() {
+fn announced_length_does_not_allocate() {
     let mut stream = StreamDecoder::connector(i32::MAX as usize);
     stream.push(Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 1]));
     assert_eq!(stream.next_item(), Ok(None));
@@ -117,7 +112,7 @@ fn an_announced_length_reserves_nothing() {
 }
 
 #[test]
-fn a_frame_of_fd_sock2_without_its_header_is_refused() {
+fn fd_sock2_frame_without_header_is_rejected() {
     use rgroups_wire::Decode;
     let bare = Bytes::from_static(&[0, 0, 0, 0, 0]);
     assert_eq!(FdSock2Frame::from_bytes(bare).unwrap_err().kind, DecodeErrorKind::BadValue);

@@ -2,36 +2,21 @@
 
 mod pausing;
 
-use super::Order;
-use super::Report;
-use super::SeenView;
-use super::control::Reply;
-use super::control::Request;
-use super::control::socket_path;
-use super::host::Host;
-use super::host::Shape;
-use crate::args::StackArgs;
-use crate::args::Transport;
-use crate::args::UpArgs;
+use super::control::{Reply, Request, socket_path};
+use super::host::{Host, Shape};
+use super::{Order, Report, SeenView};
+use crate::args::{StackArgs, Transport, UpArgs};
 use crate::failure::Failure;
-use crate::join;
-use crate::output;
 use crate::signals::Signals;
+use crate::{join, output};
 use rgroups::Config;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
-use std::time::Instant;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
-use tokio::net::UnixListener;
-use tokio::net::UnixStream;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 /// How often traffic is shown.
@@ -115,6 +100,7 @@ pub(crate) async fn run(a: &UpArgs, json: bool) -> Result<u8, Failure> {
         config: a.stack.config.clone(),
         define: settings(transport, &config, &a.stack.define),
     };
+    let hosts = hosts.into_iter().map(Into::into).collect();
     let shape = Shape { cluster: a.cluster.clone(), transport, hosts, stack, every: a.every };
     let mut p = Parent {
         shape,

@@ -1,13 +1,8 @@
 //! Members that stand still for a time.
 
-use super::Parent;
-use super::Reply;
-use super::State;
-use super::done;
-use super::refuse;
+use super::{Parent, Reply, State, done, refuse};
 use serde_json::json;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 impl State {
     fn paused_until(self) -> Option<Instant> {

@@ -1,21 +1,14 @@
 //! S0-8 and S0-14: credits of any size, and groups without flow control.
 
 use super::*;
-use rgroups::Channel;
-use rgroups::Config;
-use rgroups::Event;
-use rgroups::block_on;
-use rgroups::core::SyncLevel;
-use rgroups::core::stack::app::AckOptions;
-use rgroups::core::stack::app::SyncEnd;
+use rgroups::{Channel, Config, Event, block_on};
+use rgroups_core::SyncLevel;
+use rgroups_core::stack::app::SyncEnd;
+use rgroups_core::types::send::AckOptions;
 use rgroups_sim::cluster::Appetite;
-use std::sync::Arc;
-use std::sync::Mutex;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
-use tracing::span;
+use std::sync::{Arc, Mutex};
+use tracing::field::{Field, Visit};
+use tracing::{Metadata, Subscriber, span};
 
 crate::tests![
     three_thousand_million_bytes_of_credit_work => "S0-8";
@@ -95,7 +88,9 @@ fn owing_more_than_the_budget_is_told_once_with_both_numbers() {
     block_on(enough.close()).expect("it leaves");
     // The next one must not meet the one that leaves.
     members(1);
-    let _second = join(4_999_999);
+    let (second, _) = join(4_999_999);
+    // Closing waits for the log thread.
+    block_on(second.close()).expect("it leaves");
     let said = warnings.0.lock().expect("no panic").clone();
     let [line] = &said[..] else { panic!("told {} times", said.len()) };
     assert!(line.contains("5000000") && line.contains("4999999"), "{line}");

@@ -2,9 +2,7 @@
 //! that runs with it does.
 
 use super::*;
-use rgroups::Config;
-use rgroups::ConfigLoader;
-use rgroups::Severity;
+use rgroups::{Config, ConfigLoader, Severity};
 
 crate::tests![
     the_sample_line_of_the_seed_is_accepted_and_works => "S0-7";

@@ -1,13 +1,10 @@
 //! S0-2 to S0-6: what credit is, who counts it, and what happens without it.
 
 use super::*;
-use rgroups::core::SendRefusal;
-use rgroups::core::SyncLevel;
-use rgroups::core::stack::app::AckOptions;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{SendRefusal, SyncLevel};
 use rgroups_sim::cluster::Appetite;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 
 crate::tests![
     both_sides_begin_with_the_same_number_and_count_the_same_bytes => "S0-2";

@@ -9,22 +9,12 @@ mod policy;
 mod requests;
 mod streams;
 
-use rgroups::core::Duration;
-use rgroups::core::OpResult;
-use rgroups::core::Pool;
-use rgroups::core::Query;
-use rgroups::core::Time;
-use rgroups::core::Trace;
-use rgroups::core::Uuid;
-use rgroups::core::plan::StackPlan;
-use rgroups::core::stack::query::CreditAccount;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
+use rgroups_core::plan::StackPlan;
+use rgroups_core::stack::query::CreditAccount;
+use rgroups_core::{Duration, OpResult, Pool, Query, Time, Trace, Uuid};
 use rgroups_sim::connections::Incarnation;
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::Fact;
-use rgroups_sim::history::MessageId;
+use rgroups_sim::history::{EventKind, Fact, MessageId};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 /// All of them.
 pub(crate) fn tests() -> Vec<crate::Test> {
@@ -84,9 +74,7 @@ fn id(c: &Cluster, name: &str) -> Uuid {
 fn account(c: &Cluster, of: &str, pool: Pool, peer: &str) -> CreditAccount {
     let peer = id(c, peer);
     let stack = c.node(of).expect("it runs").stack();
-    let Some(list) = stack.ask(|reply| Query::Credits(pool, reply)) else {
-        panic!("no credits")
-    };
+    let Some(list) = stack.ask(|reply| Query::Credits(pool, reply)) else { panic!("no credits") };
     list.into_iter().find(|a| a.peer == peer).expect("an account with every member")
 }
 

@@ -1,7 +1,7 @@
 //! S0-16: what becomes of senders that wait for a member which takes nothing.
 
 use super::*;
-use rgroups::core::SendRefusal;
+use rgroups_core::SendRefusal;
 use rgroups_sim::cluster::Appetite;
 
 crate::tests![

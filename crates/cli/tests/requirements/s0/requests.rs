@@ -2,9 +2,7 @@
 
 use super::*;
 use rgroups_sim::cluster::Appetite;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_sim::filter::{Action, Pattern, Rule};
 
 crate::tests![
     the_first_request_leaves_when_the_blocking_time_is_over => "S0-11";

@@ -1,21 +1,14 @@
 //! S0-17, S0-20, S0-26: what is asked of connections, and of the sender as a receiver.
 
 use super::*;
-use rgroups::core::Command;
-use rgroups::core::Cx;
-use rgroups::core::GroupChange;
-use rgroups::core::Interests;
-use rgroups::core::Protocol;
-use rgroups::core::Rng;
-use rgroups::core::Spec;
-use rgroups::core::plan::ProtocolConfig;
-use rgroups::core::protocols::discovery::TcpPingConfig;
-use rgroups::core::protocols::transport::TcpConfig;
+use rgroups_core::plan::ProtocolConfig;
+use rgroups_core::protocols::discovery::TcpPingConfig;
+use rgroups_core::protocols::transport::TcpConfig;
+use rgroups_core::{Command, Cx, GroupChange, Interests, Protocol, Rng, Spec};
 use rgroups_sim::cluster::Appetite;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 crate::tests![
     connections_are_made_when_there_is_something_to_send_and_once_for_each_pair => "S0-17";
@@ -70,7 +63,10 @@ fn connections_are_made_when_there_is_something_to_send_and_once_for_each_pair()
     let directory = Directory::default();
     let known = directory.clone();
     let shout = ProtocolConfig::custom("SHOUT", move || Shout(known.clone()));
-    let discovery = TcpPingConfig { initial_hosts: places.clone(), ..TcpPingConfig::default() };
+    let discovery = TcpPingConfig {
+        initial_hosts: places.iter().copied().map(Into::into).collect(),
+        ..TcpPingConfig::default()
+    };
     let plan = StackPlan::new([TcpConfig::default().into(), discovery.into(), shout]);
     let mut c = Cluster::new(Settings { sampling: None, ..Settings::new(1, plan) });
     let names = ["A", "B", "C", "D"];

@@ -1,51 +1,20 @@
 //! One member by itself: its reliable multicast and its STABLE between a floor that stands for the
 //! network and a top that stands for the application. What it receives is exactly what a test says.
 
-use rgroups::core::MembershipEvent;
-use rgroups::core::StabilityEvent;
 use bytes::Bytes;
-use rgroups::core::Batch;
-use rgroups::core::Command;
-use rgroups::core::Cx;
-use rgroups::core::Digest;
-use rgroups::core::Dir;
-use rgroups::core::Duration;
-use rgroups::core::Env;
-use rgroups::core::Event;
-use rgroups::core::Facility;
-use rgroups::core::Flow;
-use rgroups::core::GroupChange;
-use rgroups::core::Interests;
-use rgroups::core::Message;
-use rgroups::core::Protocol;
-use rgroups::core::Query;
-use rgroups::core::Spec;
-use rgroups::core::Stack;
-use rgroups::core::Time;
-use rgroups::core::Traffic;
-use rgroups::core::Uuid;
-use rgroups::core::View;
-use rgroups::core::protocols::reliable::Nakack2Config;
-use rgroups::core::protocols::reliable::ReliableMulticast;
-use rgroups::core::protocols::stable::Stable;
-use rgroups::core::protocols::stable::StableConfig;
-use rgroups::core::stack::net::NetEvent;
-use rgroups::core::stack::net::NetOp;
-use rgroups::core::stack::net::OutFrame;
-use rgroups::core::stack::net::Route;
-use rgroups::core::types::capabilities;
-use rgroups::core::wire::Body;
-use rgroups::core::wire::Flags;
-use rgroups::core::wire::Frame;
-use rgroups::core::wire::FrameBody;
-use rgroups::core::wire::Header;
-use rgroups::core::wire::Hints;
-use rgroups::core::wire::Object;
-use rgroups::core::wire::ProtId;
-use rgroups::core::wire::SeqnoList;
-use rgroups::core::wire::Version;
-use rgroups::core::wire::header::NakAckHeader;
-use rgroups::core::wire::{self};
+use rgroups_core::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use rgroups_core::protocols::stable::{Stable, StableConfig};
+use rgroups_core::stack::net::{NetEvent, NetOp, OutFrame, Route};
+use rgroups_core::types::capabilities;
+use rgroups_core::wire::header::NakAckHeader;
+use rgroups_core::wire::{
+    Body, Flags, Frame, FrameBody, Header, Hints, Object, ProtId, SeqnoList, Version,
+};
+use rgroups_core::{
+    Batch, Command, Cx, Digest, Dir, Duration, Env, Event, Facility, Flow, GroupChange, Interests,
+    MembershipEvent, Message, Protocol, Query, Spec, StabilityEvent, Stack, Time, Traffic, Uuid,
+    View, wire,
+};
 use std::sync::Arc;
 
 /// A tagged identity; ordered like the numbers.
@@ -153,16 +122,31 @@ impl Lone {
         let now = Time::ZERO;
         stack.submit(now, Command::Connect { cluster: Bytes::from_static(b"test") });
         stack.inject_change(GroupChange::View(Some(Arc::clone(view))));
-        stack.inject_event(now, LAYERS, Dir::Down, Event::Stability(StabilityEvent::SetDigest(windows.clone())));
-        stack.inject_event(now, LAYERS, Dir::Down, Event::Membership(MembershipEvent::View(Arc::clone(view))));
-        stack.inject_event(now, LAYERS, Dir::Down, Event::Membership(MembershipEvent::BecomeServer));
+        stack.inject_event(
+            now,
+            LAYERS,
+            Dir::Down,
+            Event::Stability(StabilityEvent::SetDigest(windows.clone())),
+        );
+        stack.inject_event(
+            now,
+            LAYERS,
+            Dir::Down,
+            Event::Membership(MembershipEvent::View(Arc::clone(view))),
+        );
+        stack.inject_event(
+            now,
+            LAYERS,
+            Dir::Down,
+            Event::Membership(MembershipEvent::BecomeServer),
+        );
         Self { stack, now, sent: Vec::new() }
     }
 
     /// Its application multicasts.
     pub(crate) fn cast(&mut self, bytes: usize) {
         let message = wire::Message::multicast(Body::bytes(vec![7u8; bytes]));
-        let send = rgroups::core::stack::app::SendRequest {
+        let send = rgroups_core::types::send::SendRequest {
             op: None,
             message,
             try_only: false,
@@ -176,7 +160,7 @@ impl Lone {
     pub(crate) fn arrive(&mut self, from: Uuid, mut m: wire::Message) {
         m.src = Some(from.into());
         let (multicast, body) = (m.is_multicast(), FrameBody::Single(m));
-        let frame = Frame { version: Version::OURS, multicast, body };
+        let frame = Frame { version: Version::CURRENT, multicast, body };
         self.stack.receive(self.now, NetEvent::Frame { frame, from: None });
     }
 
@@ -239,7 +223,7 @@ impl Lone {
 
     /// Everything of `of` up to here is gone, up to here delivered, and the highest received.
     pub(crate) fn window(&self, of: Uuid) -> (i64, i64, i64) {
-        use rgroups::core::stack::query::WindowKind;
+        use rgroups_core::stack::query::WindowKind;
         let answers = self.stack.ask_all(|reply| Query::Windows(reply));
         let lists = answers.into_iter();
         let mine = lists.flatten().find(|w| w.peer == of && w.kind == WindowKind::Multicast);

@@ -2,15 +2,9 @@
 //! merged view comes with one that refers to it.
 
 use super::*;
-use rgroups::core::wire::DigestKind;
-use rgroups::core::wire::Encode;
-use rgroups::core::wire::RefDigest;
-use rgroups::core::wire::View;
-use rgroups::core::wire::ViewId;
-use rgroups::core::wire::ViewKind;
+use rgroups_core::wire::{DigestKind, Encode, RefDigest, View, ViewId, ViewKind};
 use rgroups_sim::history::EventKind;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 crate::tests![
     each_part_hands_in_the_digest_of_all_its_members => "S2-2", "S2-14";
@@ -48,7 +42,7 @@ fn merged() -> Cluster {
     c
 }
 
-fn members(v: &ViewDigest) -> &[rgroups::core::wire::Address] {
+fn members(v: &ViewDigest) -> &[rgroups_core::wire::Address] {
     match &v.view {
         Some(ViewKind::Full(view)) => view.members(),
         _ => panic!("no view"),

@@ -9,26 +9,13 @@ mod state;
 mod types;
 mod views;
 
-use rgroups::core::Duration;
-use rgroups::core::Query;
-use rgroups::core::Uuid;
-use rgroups::core::plan::StackPlan;
-use rgroups::core::wire::Decode;
-use rgroups::core::wire::Message;
-use rgroups::core::wire::ProtId;
-use rgroups::core::wire::SeqnoPair;
-use rgroups::core::wire::ViewDigest;
-use rgroups::core::wire::header::GmsHeader;
-use rgroups::core::wire::header::GmsKind;
-use rgroups::core::wire::header::Header;
-use rgroups::core::wire::header::StableKind;
-use rgroups_sim::Cluster;
-use rgroups_sim::Outgoing;
-use rgroups_sim::Settings;
+use rgroups_core::plan::StackPlan;
+use rgroups_core::wire::header::{GmsHeader, GmsKind, Header, StableKind};
+use rgroups_core::wire::{Decode, Message, ProtId, SeqnoPair, ViewDigest};
+use rgroups_core::{Duration, Query, Uuid};
 use rgroups_sim::census::Kept;
-use rgroups_sim::filter::Action;
-use rgroups_sim::filter::Pattern;
-use rgroups_sim::filter::Rule;
+use rgroups_sim::filter::{Action, Pattern, Rule};
+use rgroups_sim::{Cluster, Outgoing, Settings};
 
 /// All of them.
 pub(crate) fn tests() -> Vec<crate::Test> {

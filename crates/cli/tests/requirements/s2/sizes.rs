@@ -1,17 +1,13 @@
 //! What agreement on stability costs on the wire, beside JGroups' form (experiment X8): real members
 //! in views of up to 2,000, most of whose votes are written here. `cargo test -p rgroups-cli --test
-//! requirements bytes_on_the_wire -- --nocapture` prints the table of docs/digests.md.
+//! requirements bytes_on_the_wire -- --nocapture` prints the table of docs/internals/digests.md.
 
-use super::lone::Lone;
-use super::lone::tagged;
-use super::lone::view_of;
+use super::lone::{Lone, tagged, view_of};
 use super::*;
-use rgroups::core::Digest;
-use rgroups::core::View;
-use rgroups::core::protocols::stable::StableConfig;
-use rgroups::core::types::attributes::ByteSize;
-use rgroups::core::wire::Encode;
-use rgroups::core::wire::StablePayload;
+use rgroups_core::protocols::stable::StableConfig;
+use rgroups_core::types::attributes::ByteSize;
+use rgroups_core::wire::{Encode, StablePayload};
+use rgroups_core::{Digest, View};
 
 crate::tests![
     bytes_on_the_wire => "S2-11", "S2-18", "S2-20";

@@ -1,19 +1,12 @@
 //! STABLE: who reports what in which view, what is kept of it, and what follows.
 
-use super::lone::Lone;
-use super::lone::tagged;
-use super::lone::view_of;
+use super::lone::{Lone, tagged, view_of};
 use super::*;
-use rgroups::core::View;
-use rgroups::core::protocols::stable::StableConfig;
-use rgroups::core::types::attributes::ByteSize;
-use rgroups::core::wire::Body;
-use rgroups::core::wire::Changes;
-use rgroups::core::wire::Encode;
-use rgroups::core::wire::Flags;
-use rgroups::core::wire::StablePayload;
-use rgroups::core::wire::header::NakAckHeader;
-use rgroups::core::wire::header::StableHeader;
+use rgroups_core::View;
+use rgroups_core::protocols::stable::StableConfig;
+use rgroups_core::types::attributes::ByteSize;
+use rgroups_core::wire::header::{NakAckHeader, StableHeader};
+use rgroups_core::wire::{Body, Changes, Encode, Flags, StablePayload};
 
 crate::tests![
     a_report_of_the_last_view_is_counted_and_ignored => "S2-1", "S2-19";
@@ -166,7 +159,7 @@ fn all_reports_refer_to_the_view() {
         // To one member, whose address says that it understands it; never to the group.
         assert_eq!(k.message.dest.as_ref().and_then(|d| d.uuid()), Some(id(&c, &to)));
         assert!(k.message.has(Flags::NO_RELIABILITY));
-        assert!(rgroups::core::types::capabilities::refers_to_views(id(&c, &to)));
+        assert!(rgroups_core::types::capabilities::refers_to_views(id(&c, &to)));
         match (stable(&k.message), payload) {
             (Some(StableKind::Gossip), StablePayload::Report(_)) => assert_eq!(to, "A"),
             (Some(StableKind::Stability), StablePayload::Vector { .. }) => {}

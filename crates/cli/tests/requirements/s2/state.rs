@@ -1,8 +1,7 @@
 //! The digest of a state names its members: it stays true while members come and go.
 
 use super::*;
-use rgroups::core::wire::header::StateTransferHeader;
-use rgroups::core::wire::header::StateTransferKind;
+use rgroups_core::wire::header::{StateTransferHeader, StateTransferKind};
 use rgroups_sim::history::MessageId;
 
 crate::tests![

@@ -1,17 +1,10 @@
 //! Two kinds of digests, which cannot be taken for each other.
 
-use super::lone::tagged;
-use super::lone::view_of;
-use rgroups::core::Digest;
-use rgroups::core::ReferenceDigest;
-use rgroups::core::View;
-use rgroups::core::wire::Changes;
-use rgroups::core::wire::Decode;
-use rgroups::core::wire::Encode;
-use rgroups::core::wire::RefDigest;
-use rgroups::core::wire::SeqnoPair;
-use rgroups::core::wire::StablePayload;
-use rgroups::core::wire::ViewDigest;
+use super::lone::{tagged, view_of};
+use rgroups_core::wire::{
+    Changes, Decode, Encode, RefDigest, SeqnoPair, StablePayload, ViewDigest,
+};
+use rgroups_core::{Digest, ReferenceDigest, View};
 
 crate::tests![
     a_reference_digest_means_nothing_without_its_view => "S2-7", "S2-19";

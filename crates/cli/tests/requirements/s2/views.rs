@@ -1,12 +1,10 @@
 //! Digests and views: joiners get a digest, the others get none.
 
 use super::*;
-use rgroups::core::wire::DigestKind;
-use rgroups::core::wire::JoinRsp;
-use rgroups::core::wire::header::NakAckHeader;
-use rgroups::core::wire::{self};
-use rgroups_sim::history::EventKind;
-use rgroups_sim::history::MessageId;
+use rgroups_core::wire;
+use rgroups_core::wire::header::NakAckHeader;
+use rgroups_core::wire::{DigestKind, JoinRsp};
+use rgroups_sim::history::{EventKind, MessageId};
 use rgroups_sim::payload;
 use std::collections::BTreeMap;
 
@@ -55,7 +53,7 @@ fn a_joiner_begins_where_its_answer_says() {
     traffic(&mut c, 50);
     c.start("D");
     while !is_whole(&c, &["A", "B", "D"]) {
-        assert!(c.now().since(rgroups::core::Time::ZERO) < 120 * SECOND, "D joins");
+        assert!(c.now().since(rgroups_core::Time::ZERO) < 120 * SECOND, "D joins");
         traffic(&mut c, 1);
     }
     traffic(&mut c, 50);

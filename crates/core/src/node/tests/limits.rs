@@ -1,30 +1,17 @@
 //! The edge alone, without a network: its limits, where at the limit passes and one beyond does
 //! not, and the form of what it sends.
 
-use crate::Time;
-use crate::Trace;
-use crate::node::Cast;
-use crate::node::Closing;
-use crate::node::Port;
-use crate::node::RawEvent;
-use crate::node::RawOp;
-use crate::node::datagrams::Datagrams;
-use crate::node::datagrams::MAX_DATAGRAM;
+use crate::node::datagrams::{Datagrams, MAX_DATAGRAM};
 use crate::node::frames::Packet;
-use crate::node::link::LinkConfig;
-use crate::node::link::LinkEvent;
+use crate::node::link::{LinkConfig, LinkEvent};
 use crate::node::links::Links;
 use crate::node::mesh::Mesh;
 use crate::node::out::Out;
-use crate::stack::net::ConnId;
-use crate::stack::net::NetEvent;
-use crate::stack::net::OutFrame;
-use crate::stack::net::Route;
+use crate::node::{Cast, Closing, Port, RawEvent, RawOp};
+use crate::stack::net::{ConnId, NetEvent, OutFrame, Route};
 use crate::testing::solo::id;
-use crate::wire::Body;
-use crate::wire::Frame;
-use crate::wire::FrameBody;
-use crate::wire::Message;
+use crate::wire::{Body, Frame, FrameBody, Message};
+use crate::{Time, Trace};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -138,7 +125,7 @@ fn frame(route: Route, payloads: &[usize]) -> OutFrame {
 #[test]
 fn a_datagram_is_at_most_as_large_as_udp_allows() {
     let mut out = Out::default();
-    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM);
+    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     edge.send(Time::ZERO, Packet::Frame(&frame(Route::Multicast, &[0])), &mut out);
     let Some(RawOp::Datagram { bytes, .. }) = out.raw.pop_front() else { panic!("it is sent") };
     let largest = MAX_DATAGRAM - bytes.len();
@@ -150,7 +137,7 @@ fn a_datagram_is_at_most_as_large_as_udp_allows() {
 #[test]
 fn one_message_is_a_single_packet_and_several_are_a_list_shared_by_all_receivers() {
     let mut out = Out::default();
-    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM);
+    let mut edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     edge.send(
         Time::ZERO,
         Packet::Frame(&frame(Route::Peers([at(1), at(2)].into()), &[3, 4])),
@@ -161,7 +148,7 @@ fn one_message_is_a_single_packet_and_several_are_a_list_shared_by_all_receivers
         .raw
         .into_iter()
         .filter_map(|op| match op {
-            RawOp::Datagram { to, bytes } => Some((to, bytes)),
+            RawOp::Datagram { to, bytes, .. } => Some((to, bytes)),
             _ => None,
         })
         .collect();
@@ -175,7 +162,7 @@ fn one_message_is_a_single_packet_and_several_are_a_list_shared_by_all_receivers
 
 #[test]
 fn our_own_datagrams_are_ignored() {
-    let edge = Datagrams::new(at(9), MAX_DATAGRAM);
+    let edge = Datagrams::new(at(9), MAX_DATAGRAM, Default::default());
     assert!(edge.receive(at(9), Bytes::from_static(b"x")).is_none());
     let foreign = edge.receive(at(8), Bytes::from_static(b"x"));
     assert!(matches!(foreign, Some(NetEvent::Undecodable { .. })));
@@ -200,12 +187,12 @@ fn frames_of_a_stream_carry_their_length_and_share_one_buffer() {
 #[test]
 fn what_a_peer_asks_on_the_wrong_one_of_two_monitor_connections_is_heard() {
     let mut out = Out::default();
-    let mut links = Links::new(Port::Monitor, at(9), LinkConfig::default());
+    let mut links = Links::new(Port::MONITOR, at(9), LinkConfig::default());
     links.connect(Time::ZERO, at(1), &mut out);
     let ours = ConnId(1);
     links.on_event(Time::ZERO, RawEvent::Connected { conn: ours }, &mut out, &mut |_| {});
     let conn = ConnId(RawOp::ACCEPTED);
-    let accepted = RawEvent::Accepted { conn, port: Port::Monitor, from: at(4000) };
+    let accepted = RawEvent::Accepted { conn, port: Port::MONITOR, from: at(4000) };
     links.on_event(Time::ZERO, accepted, &mut out, &mut |_| {});
     let bytes = Bytes::from_static(b"bela\x29\x46\x00\x07\x04\x7f\x00\x00\x01\x00\x01\0\0\0\x01?");
     let mut events = Vec::new();

@@ -1,11 +1,8 @@
 //! The rules of TCP connections, over a network with delays.
 
-use crate::DropReason;
-use crate::Trace;
-use crate::node::Port;
-use crate::node::RawEvent;
-use crate::node::pipe::Net;
-use crate::node::pipe::transport;
+use crate::node::tests::pipe::{Net, transport};
+use crate::node::{Port, RawEvent};
+use crate::{DropReason, Trace};
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -7,3 +7,4 @@ mod plan;
 mod mesh;
 
 mod limits;
+pub(crate) mod pipe;

@@ -1,13 +1,10 @@
 //! Members made from the in-process preset, on a hub that carries every packet at once.
 
-use crate::OpId;
-use crate::OpResult;
-use crate::Time;
 use crate::node::*;
 use crate::plan::StackPlan;
-use crate::stack::app::SendRequest;
+use crate::types::send::SendRequest;
 use crate::wire::Body;
-use crate::wire::{self};
+use crate::{MessageBatch, OpId, OpResult, Time, wire};
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use bytes::Bytes;
@@ -37,7 +34,7 @@ impl Hub {
         let env = NodeEnv {
             local: Uuid::new(1 + i as u64, 1),
             name: alloc::format!("M{i}").into(),
-            bound: Bound { transport: at(i), monitor: None },
+            bound: Bound { transport: at(i), listeners: Vec::new() },
             seed: i as u64,
             tracing: false,
         };
@@ -79,7 +76,7 @@ impl Hub {
         self.told[i].extend(core::iter::from_fn(|| node.poll_app()));
         let ops: Vec<RawOp> = core::iter::from_fn(|| node.poll_raw()).collect();
         for op in ops {
-            let RawOp::Datagram { to, bytes } = op else { continue };
+            let RawOp::Datagram { to, bytes, .. } = op else { continue };
             for j in 0..self.nodes.len() {
                 if to == Cast::Group || to == Cast::To(at(j)) {
                     packets
@@ -102,7 +99,7 @@ impl Hub {
 
     fn texts(&self, i: usize) -> Vec<String> {
         let deliveries = self.told[i].iter().filter_map(|e| match e {
-            AppEvent::Deliver(d) => Some(d),
+            AppEvent::Deliver(MessageBatch::List(d)) => Some(d),
             _ => None,
         });
         deliveries

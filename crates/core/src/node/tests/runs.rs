@@ -1,31 +1,14 @@
 //! Rows say what single messages say: the same cluster, once told of its sends as rows and once one by
 //! one, sends the group the same packets and delivers the same, also when packets are lost.
 
-use crate::AppEvent;
-use crate::Command;
-use crate::Delivery;
-use crate::MessageRun;
-use crate::Pool;
-use crate::Query;
-use crate::Rng;
-use crate::Time;
-use crate::Uuid;
-use crate::node::Bound;
-use crate::node::Cast;
-use crate::node::Node;
-use crate::node::NodeEnv;
-use crate::node::RawEvent;
-use crate::node::RawOp;
+use crate::node::{Bound, Cast, Node, NodeEnv, RawEvent, RawOp};
 use crate::plan::StackPlan;
 use crate::protocols::sequencer::SequencerConfig;
-use crate::stack::app;
 use crate::testing::solo::id;
-use crate::types::capabilities;
-use crate::types::message_run::send_of;
-use crate::types::message_run::take_plain;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Message;
+use crate::types::message_run::{send_of, take_plain};
+use crate::types::{capabilities, send};
+use crate::wire::{Body, Flags, Message};
+use crate::{AppEvent, Command, MessageBatch, MessageRun, Pool, Query, Rng, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -70,7 +53,7 @@ impl Cluster {
             let env = NodeEnv {
                 local: capabilities::tagged((i as u64 + 1) << 32, 5, plan.capabilities()),
                 name: "m".into(),
-                bound: Bound { transport: at(i), monitor: None },
+                bound: Bound { transport: at(i), listeners: Vec::new() },
                 seed: i as u64 + 1,
                 tracing: false,
             };
@@ -97,7 +80,7 @@ impl Cluster {
         c
     }
 
-    fn send(&mut self, i: usize, sends: Vec<app::SendRequest>) {
+    fn send(&mut self, i: usize, sends: Vec<send::SendRequest>) {
         match self.told {
             Told::InRuns => self.nodes[i].submit_sends(self.now, sends),
             Told::OneByOne => {
@@ -127,12 +110,12 @@ impl Cluster {
             node.end_turn(self.now);
             let events: Vec<AppEvent> = core::iter::from_fn(|| node.poll_app()).collect();
             for ev in events {
-                self.rows += usize::from(matches!(ev, AppEvent::Run(_)));
+                self.rows += usize::from(matches!(ev, AppEvent::Deliver(MessageBatch::Run(_))));
                 let d = match ev {
-                    AppEvent::Deliver(d) => d,
-                    AppEvent::Run(row) => {
+                    AppEvent::Deliver(MessageBatch::List(d)) => d,
+                    AppEvent::Deliver(MessageBatch::Run(row)) => {
                         let consumed = row.consumed();
-                        let d = Delivery::from(row);
+                        let d = MessageBatch::Run(row).into_list();
                         assert_eq!(consumed.as_slice(), d.consumed(), "receipts are the same");
                         d
                     }
@@ -146,7 +129,7 @@ impl Cluster {
                 }
             }
             while let Some(op) = self.nodes[i].poll_raw() {
-                let RawOp::Datagram { to, bytes } = op else { continue };
+                let RawOp::Datagram { to, bytes, .. } = op else { continue };
                 if to == Cast::Group {
                     self.packets[i].push(bytes.clone());
                 }
@@ -170,7 +153,7 @@ impl Cluster {
 }
 
 /// What the members send in one turn: mostly small multicasts, and now and then something else.
-fn sends(rng: &mut Rng, count: &mut u32) -> Vec<app::SendRequest> {
+fn sends(rng: &mut Rng, count: &mut u32) -> Vec<send::SendRequest> {
     let n = [0, 1, 2, 30, 300][rng.below(5) as usize];
     let one = |_| {
         *count += 1;
@@ -261,7 +244,7 @@ fn a_row_is_charged_and_counted_as_its_messages() {
 fn only_a_payload_to_everybody_is_plain() {
     let plain_one = || send_of(Bytes::from_static(b"payload"));
     assert_eq!(take_plain(&mut plain_one()), Some(Bytes::from_static(b"payload")));
-    let changes: [fn(&mut app::SendRequest); 7] = [
+    let changes: [fn(&mut send::SendRequest); 7] = [
         |s| s.op = Some(crate::OpId(1)),
         |s| s.try_only = true,
         |s| s.deadline = Some(Time::ZERO),
@@ -287,7 +270,7 @@ fn the_messages_of_a_row_have_its_numbers_and_its_account() {
     assert_eq!((sum.messages, sum.bytes, sum.from), (2, 6, id(3)));
     let batch = row.into_batch();
     let numbers: Vec<Option<i64>> =
-        batch.messages().iter().map(|m| crate::protocols::reliable::multicast_number(m)).collect();
+        batch.messages().iter().map(|m| crate::types::message::multicast_number(m)).collect();
     assert_eq!(numbers, [Some(i64::MAX), Some(i64::MIN)]);
     assert!(batch.messages().iter().all(|m| m.src == Some(id(3).into())));
     assert!(batch.marks().meets(crate::types::batch::Marks::of(crate::wire::ProtId::NAKACK2)));
@@ -327,10 +310,11 @@ fn after_an_overrun_senders_have_no_more_credit_than_the_socket_holds() {
     let mut c = Cluster::formed(Told::InRuns, 0);
     c.nodes[0].submit(c.now, Command::Overrun(900_000));
     let confined_by = c.nodes[0].stack().local();
-    let credit = |c: &Cluster| match c.nodes[1].stack().ask(|reply| Query::Credits(Pool::Multicast, reply)) {
-        Some(all) => {
-            all.iter().find(|a| a.peer == confined_by).expect("a member").balance
-        }
+    let credit = |c: &Cluster| match c.nodes[1]
+        .stack()
+        .ask(|reply| Query::Credits(Pool::Multicast, reply))
+    {
+        Some(all) => all.iter().find(|a| a.peer == confined_by).expect("a member").balance,
         other => panic!("the stack has flow control, and says {other:?}"),
     };
     let at_first = credit(&c);

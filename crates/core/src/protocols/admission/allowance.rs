@@ -6,10 +6,8 @@
 //! admissions, so it queues at most [`ALLOWANCE`] and a quarter of its flow-controlled backlog of
 //! such messages. This needs no acknowledgement, and so works with every stack and with JGroups.
 
-use crate::OpId;
-use crate::Uuid;
-use crate::View;
 use crate::protocols::reliable::LEAST_COST;
+use crate::{OpId, Uuid, View};
 use alloc::collections::BTreeMap;
 
 /// The size of each bucket, in bytes.

@@ -1,23 +1,13 @@
 //! Between a close and the leave (decision 048). Nobody delivers messages of who has left, so what was
 //! accepted goes out first, and its receivers confirm it.
 
-use crate::AckEvent;
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use super::Admission;
-use super::State;
-use super::queues::LineKey;
-use super::queues::Waiting;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::Flow;
-use crate::Query;
-use crate::SendRefusal;
-use crate::Time;
-use crate::TimerKey;
-use crate::Withdrawal;
+use super::queues::{LineKey, Waiting};
+use super::{Admission, State};
 use crate::stack::query::Outstanding;
+use crate::{
+    AckEvent, AppEvent, Cx, Dir, Flow, FlowEvent, MembershipEvent, Query, SendRefusal, Time,
+    TimerKey, Withdrawal,
+};
 use core::time::Duration;
 
 /// Time to look again.
@@ -48,7 +38,6 @@ impl Admission {
             return Flow::Stop;
         }
         self.state = State::Closed;
-        self.remote_calls.close(cx);
         let call = |_: LineKey, w: &Waiting| w.msg.token.as_ref().map(|_| SendRefusal::Closed);
         self.refuse_waiting(call, cx);
         if self.addressed.is_empty() {
@@ -93,6 +82,7 @@ impl Admission {
     }
 
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {
+        cx.raise(Dir::Up, MembershipEvent::Closing);
         self.shut(cx);
         cx.raise(Dir::Down, MembershipEvent::Disconnect);
     }
@@ -101,7 +91,6 @@ impl Admission {
     pub(super) fn shut(&mut self, cx: &mut Cx<'_>) {
         self.state = State::Closed;
         self.addressed.clear();
-        self.remote_calls.close(cx);
         self.refuse_waiting(|_, _| Some(SendRefusal::Closed), cx);
     }
 

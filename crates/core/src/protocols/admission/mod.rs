@@ -8,84 +8,36 @@
 mod allowance;
 mod lingering;
 mod queues;
-mod rpc;
-mod services;
 
 pub use allowance::ALLOWANCE as NO_FC_ALLOWANCE;
 pub use lingering::LONGEST_LINGER;
 
-use crate::AckEvent;
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::StateEvent;
-use crate::Replied;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Command;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Flow;
-use crate::Group;
-use crate::GroupChange;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::OpId;
-use crate::Pool;
-use crate::PrimaryStatus;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::ViewId;
-use crate::Withdrawal;
-use crate::protocols::primary::Minority;
 use crate::protocols::reliable::LEAST_COST;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
-use crate::services::rpc::client::Calls;
-use crate::services::rpc::client::REQUEST;
-use crate::services::rpc::server::Serving;
-use crate::stack::app::StateEnd;
-use crate::stack::app::StateFailure;
-use crate::stack::app::SyncRequest;
-use crate::stack::app::{self};
+use crate::stack::app;
+use crate::stack::app::{StateEnd, StateFailure};
 use crate::stack::query::SendCapacity;
-use crate::stack::queued::Filter;
-use crate::stack::queued::Path;
-use crate::stack::queued::Paths;
-use crate::stack::size::LARGEST;
-use crate::stack::size::too_large;
-use crate::wire::Address;
-use crate::wire::Flags;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::stack::queued::{Filter, Path, Paths};
+use crate::stack::size::{LARGEST, too_large};
+use crate::types::send;
+use crate::types::send::SyncRequest;
+use crate::wire::{Address, Flags, Hints};
+use crate::{
+    AckEvent, AppEvent, Command, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, GroupChange,
+    Interests, MembershipEvent, Message, MessageRun, OpId, Operation, Pool, PrimaryStatus,
+    Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec, StateEvent, TimerKey, Traffic,
+    Uuid, ViewId, Withdrawal,
+};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use allowance::Allowance;
 use core::time::Duration;
-use lingering::LINGER;
-use lingering::Lingering;
-use queues::LineKey;
-use queues::Lines;
-use queues::To;
-use queues::Waiting;
-use queues::covers_earlier;
-use queues::held_up_by;
-use queues::is_queued;
-use queues::key_of;
-use queues::new_first;
-use queues::room;
-use queues::subset;
-use queues::would_overtake;
+use lingering::{LINGER, Lingering};
+use queues::{
+    LineKey, Lines, To, Waiting, covers_earlier, held_up_by, is_queued, key_of, new_first, room,
+    subset, would_overtake,
+};
 
 crate::attributes! {
     /// The top layer.
@@ -108,12 +60,8 @@ pub struct Admission {
     backlog: app::Backlog,
     allowance: Allowance,
     count: u64,
-    /// Calls that were not answered yet, with the deadline of each.
-    calls: BTreeMap<OpId, Option<Time>>,
-    /// Of these, calls of methods.
-    remote_calls: Calls,
-    /// Calls of methods of this member.
-    serving: Serving,
+    /// The application's operations that have not completed.
+    calls: BTreeMap<OpId, Pending>,
     /// Calls whose time was over.
     expired: u64,
     /// What the layers below were told last.
@@ -126,6 +74,17 @@ pub struct Admission {
     addressed: BTreeSet<Option<Uuid>>,
     /// The view against which the destinations of waiting messages were last checked.
     checked_view: Option<ViewId>,
+}
+
+/// Where an operation is pending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pending {
+    /// In this layer or below, with a deadline timer here.
+    Timed,
+    /// In this layer or below.
+    Below,
+    /// In a service above this layer.
+    Above,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -168,8 +127,6 @@ impl Admission {
             allowance: Allowance::default(),
             count: 0,
             calls: BTreeMap::new(),
-            remote_calls: Calls::default(),
-            serving: Serving::default(),
             expired: 0,
             told_pending: false,
             window_full: false,
@@ -179,16 +136,15 @@ impl Admission {
         }
     }
 
-    fn send(&mut self, mut send: app::SendRequest, cx: &mut Cx<'_>) {
+    fn send(&mut self, mut send: send::SendRequest, cx: &mut Cx<'_>) {
         let flagged = send.message.has(Flags::RSVP) && !send.message.has(Flags::RSVP_NB);
         if flagged
             && send.sync.is_none()
             && send.op.is_some()
-            && let Some((level, timeout)) =
-                cx.ask_below(|reply| Query::SyncDefaults(reply))
+            && let Some((level, timeout)) = cx.ask_below(|reply| Query::SyncDefaults(reply))
         {
             // The timeout counts from the call, and so includes the wait for credit.
-            send.sync = Some(app::AckOptions { level, timeout: Some(timeout), to: None });
+            send.sync = Some(send::AckOptions { level, timeout: Some(timeout), to: None });
         }
         let until = send.sync.as_ref().and_then(|s| s.timeout).map(|t| cx.now + t);
         // What is admitted by then goes on: it is taken back only while it waits.
@@ -196,7 +152,7 @@ impl Admission {
         let bears = patience.map(|p| cx.now + p);
         let deadline = send.deadline.into_iter().chain(until).chain(bears).min();
         let token = send.op.map(|op| {
-            self.calls.insert(op, deadline);
+            self.calls.insert(op, if deadline.is_some() { Pending::Timed } else { Pending::Below });
             cx.app_token(op)
         });
         if let Some(why) = self.refusal(&send, cx) {
@@ -297,7 +253,7 @@ impl Admission {
     }
 
     /// Why the message cannot be sent at all, if so.
-    fn refusal(&self, send: &app::SendRequest, cx: &Cx<'_>) -> Option<SendRefusal> {
+    fn refusal(&self, send: &send::SendRequest, cx: &Cx<'_>) -> Option<SendRefusal> {
         if self.state != State::Open || cx.group().view.is_none() {
             return Some(SendRefusal::Closed);
         }
@@ -325,7 +281,7 @@ impl Admission {
     /// A call for a state is a call like others: while it waits, this member goes on granting
     /// credit (DECISIONS 16).
     fn fetch_state(&mut self, call: app::FetchState, cx: &mut Cx<'_>) {
-        self.calls.insert(call.op, None);
+        self.calls.insert(call.op, Pending::Below);
         let end = match (&self.state, cx.ask_below(|reply| Query::StateLimit(reply))) {
             (State::Lingering(_) | State::Closed, _) => StateEnd::Closed,
             (State::Joining | State::Open, None) => StateEnd::NotInStack,
@@ -338,7 +294,7 @@ impl Admission {
 
     /// RSVP answers the call, and keeps its time: what it waits for was sent already.
     fn flush(&mut self, op: OpId, timeout: Option<Duration>, cx: &mut Cx<'_>) {
-        self.calls.insert(op, None);
+        self.calls.insert(op, Pending::Below);
         let why = match cx.ask_below(|reply| Query::Syncs(reply)) {
             _ if self.state != State::Open => SendRefusal::Closed,
             None => SendRefusal::NoRsvp,
@@ -349,6 +305,22 @@ impl Admission {
         };
         let token = cx.app_token(op);
         cx.resolve(token, Err(why));
+    }
+
+    /// Passes an operation to its service, which completes it and enforces its timeout.
+    fn operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        let Operation { service, op, .. } = operation;
+        let is_open = self.state == State::Open && cx.group().view.is_some();
+        let routed = match is_open {
+            true => cx.route(operation).ok_or(SendRefusal::NoService(service)),
+            false => Err(SendRefusal::Closed),
+        };
+        let Some(op) = op else { return };
+        self.calls.insert(op, if routed == Ok(Dir::Up) { Pending::Above } else { Pending::Below });
+        if let Err(why) = routed {
+            let token = cx.app_token(op);
+            cx.resolve(token, Err(why));
+        }
     }
 
     fn room(&self, key: LineKey, bytes: u64, cx: &Cx<'_>) -> SendCapacity {
@@ -426,13 +398,12 @@ impl Admission {
 
     /// Takes a call's message back, wherever it waits.
     fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
-        if !self.calls.contains_key(&op) {
-            return;
+        match self.calls.get(&op) {
+            None => return,
+            Some(Pending::Above) => return cx.raise(Dir::Up, FlowEvent::Withdraw { op, cause }),
+            Some(Pending::Timed | Pending::Below) => {}
         }
         self.expired += u64::from(cause == Withdrawal::Expired);
-        if self.remote_calls.has(op) {
-            return self.end_call(op, cause, cx);
-        }
         let found = self.waiting.iter().find_map(|(key, queue)| {
             queue.iter().position(|w| w.op() == Some(op)).map(|at| (*key, at))
         });
@@ -555,12 +526,12 @@ impl Protocol for Admission {
             name: "ADMISSION",
             id: None,
             interests: Interests {
-                up_with: Some(ProtId::REQUEST_CORRELATOR),
+                down: Traffic::Both,
                 events: true,
                 end_turn: true,
                 ..Interests::default()
             },
-            provides: &[],
+            provides: &[Facility::Admission],
             needs_below: &[],
             needs_above: &[],
         }
@@ -583,10 +554,7 @@ impl Protocol for Admission {
         }
         self.addressed.insert(None);
         let room = self.room(key, row.longest() as u64, cx);
-        let own = match cx.ask_below(|reply| Query::OwnRoom(reply)) {
-            Some(left) => left,
-            _ => u64::MAX,
-        };
+        let own = cx.ask_below(|reply| Query::OwnRoom(reply)).unwrap_or(u64::MAX);
         let cost = row.cost(LEAST_COST);
         let leaves = room.immediate && cost <= room.credit;
         let may_wait = cost <= room.free_bytes && row.len() as u64 <= room.free_messages;
@@ -608,13 +576,10 @@ impl Protocol for Admission {
             Command::Cancel(op) => self.withdraw(op, Withdrawal::Cancelled, cx),
             Command::FetchState(call) => self.fetch_state(call, cx),
             Command::Flush { op, timeout } => self.flush(op, timeout, cx),
-            Command::Call(call) => self.call(*call, cx),
-            Command::Counter(call) => self.counter(call, cx),
-            Command::Lock(call) => self.lock(call, cx),
-            Command::AnswerRequest { request, answer } => self.answer_request(request, answer, cx),
+            Command::Operation(operation) => self.operation(operation, cx),
             Command::AnswerState(answer) => {
                 if let Some(op) = answer.op {
-                    self.calls.insert(op, None);
+                    self.calls.insert(op, Pending::Below);
                 }
                 cx.raise(Dir::Down, StateEvent::AnswerState(answer));
             }
@@ -628,8 +593,18 @@ impl Protocol for Admission {
         }
     }
 
-    fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        self.take_calls(batch, cx);
+    /// Queues the messages of a service above with those of the application, so that both keep
+    /// their order. Control traffic is never queued.
+    fn down(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> Flow {
+        if !msg.hints.contains(Hints::AWAITED) {
+            self.addressed.insert(msg.dest.as_ref().and_then(Address::uuid));
+        }
+        if msg.hints.contains(Hints::CONTROL) {
+            return Flow::Pass;
+        }
+        msg.hints -= Hints::AWAITED;
+        self.enter(core::mem::take(msg), false, cx);
+        Flow::Stop
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
@@ -639,13 +614,15 @@ impl Protocol for Admission {
                 self.window_full = false;
             }
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => return self.close(cx),
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
+                let refusal = cause.refusal(Vec::new);
+                self.refuse_waiting(|_, w| (w.op() == Some(*op)).then(|| refusal.clone()), cx);
+            }
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
                 if self.state == State::Joining {
                     self.state = State::Open;
                     self.patience = [Pool::Multicast, Pool::Unicast].map(|p| patience(p, cx));
                 }
-                self.remote_calls.install(view, cx);
-                self.serving.install(view);
                 self.allowance.install(view);
                 self.addressed.retain(|to| to.is_none_or(|m| view.contains(m)));
                 self.retry(cx);
@@ -655,7 +632,9 @@ impl Protocol for Admission {
                 self.retry(cx);
             }
             (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => self.primacy_changed(cx),
-            (Dir::Up, Event::Flow(FlowEvent::Writable)) if !self.waiting.is_empty() => self.retry(cx),
+            (Dir::Up, Event::Flow(FlowEvent::Writable)) if !self.waiting.is_empty() => {
+                self.retry(cx)
+            }
             _ => {}
         }
         Flow::Pass
@@ -674,11 +653,8 @@ impl Protocol for Admission {
     }
 
     fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
-        if key & REQUEST != 0 {
-            return self.remote_calls.sent(key, how, cx);
-        }
         self.allowance.call_ended(OpId(key), how.is_ok());
-        if let Some(Some(_deadline)) = self.calls.remove(&OpId(key)) {
+        if self.calls.remove(&OpId(key)) == Some(Pending::Timed) {
             cx.disarm(TimerKey(key));
         }
     }
@@ -706,10 +682,13 @@ impl Protocol for Admission {
                 (waits || self.state.is_closed() || self.window_full && to == To::All)
                     .then(|| reply.send(()))?
             }
-            Query::Queued(filter, reply) => is_queued(&self.waiting, filter).then(|| reply.send(()))?,
-            Query::Submissions(reply) => {
-                reply.send((self.serial, self.backlog))
+            Query::Queued(filter, reply) => {
+                is_queued(&self.waiting, filter).then(|| reply.send(()))?
             }
+            Query::QueueFull(reply) if self.count >= self.config.max_waiting => {
+                reply.send(self.config.max_waiting)
+            }
+            Query::Submissions(reply) => reply.send((self.serial, self.backlog)),
             _ => None,
         }
     }
@@ -718,31 +697,22 @@ impl Protocol for Admission {
         out("waiting_messages", self.count);
         out("pending_calls", self.calls.len() as u64);
         out("calls_expired", self.expired);
-        self.remote_calls.inspect(out);
-        self.serving.inspect(out);
     }
 }
 
 /// What is said of the view, where sends are stopped because it is not known to be the primary one.
 fn outside(cx: &Cx<'_>) -> Option<PrimaryStatus> {
-    let claim = cx.group().primary.filter(|c| c.minority == Minority::Refuse)?;
-    Some(claim.at(cx.now)).filter(|s| *s != PrimaryStatus::Yes)
+    cx.group().sends_suspended(cx.now)
 }
 
 /// For whom the agreement on the view waits.
 fn awaited(cx: &Cx<'_>) -> Vec<Uuid> {
-    match cx.ask_below(|reply| Query::PrimaryAwaits(reply)) {
-        Some(members) => members,
-        _ => Vec::new(),
-    }
+    cx.ask_below(|reply| Query::PrimaryAwaits(reply)).unwrap_or_default()
 }
 
 /// How long a call may wait for credit of this pool, if it is to fail at all.
 fn patience(pool: Pool, cx: &Cx<'_>) -> Option<Duration> {
-    match cx.ask_below(|reply| Query::SendTimeout(pool, reply)) {
-        Some(time) => Some(time),
-        _ => None,
-    }
+    cx.ask_below(|reply| Query::SendTimeout(pool, reply))
 }
 
 fn refuse(token: Option<SendToken>, why: SendRefusal, cx: &mut Cx<'_>) {

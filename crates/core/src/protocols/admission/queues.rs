@@ -2,24 +2,13 @@
 //! but for what goes to a subset: that travels as unicasts, so it keeps its place among the unicasts to
 //! each member that it names.
 
-use crate::Cx;
-use crate::Message;
-use crate::OpId;
-use crate::Query;
-use crate::SendToken;
-use crate::SyncLevel;
-use crate::Time;
-use crate::Uuid;
 use crate::protocols::rsvp::MAX_OUTSTANDING;
 use crate::protocols::stable::who_holds_back;
 use crate::stack::query::SendCapacity;
-use crate::stack::queued::Filter;
-use crate::stack::queued::Path;
-use crate::stack::queued::Paths;
-use crate::wire::Address;
-use crate::wire::Flags;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::stack::queued::{Filter, Path, Paths};
+use crate::wire::{Address, Flags};
+use crate::{Cx, Message, OpId, Query, SendToken, SyncLevel, Time, Uuid};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// What waits, by line.
@@ -137,7 +126,9 @@ pub(super) fn room((to, oob): LineKey, bytes: u64, window_full: bool, cx: &Cx<'_
         Some(size) => bytes.min(size),
         _ => bytes,
     };
-    let ask = |dest| cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply });
+    let ask = |dest| {
+        cx.ask_below(|reply| Query::SendCapacity { dest, oob, bytes: first as usize, reply })
+    };
     let answer = match to {
         To::All => ask(None),
         To::One(member) => ask(Some(member)),

@@ -1,14 +1,12 @@
 //! What is refused before anything happens, and in which order the rest goes.
 
-use crate::MembershipEvent;
 use super::*;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::testing::cluster::Cluster;
-use crate::testing::cluster::tagged;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::testing::cluster::{Cluster, tagged};
 use crate::types::attributes::ByteSize;
+use crate::types::send;
 use crate::wire::Body;
-use crate::wire::{self};
+use crate::{MembershipEvent, Time, wire};
 use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -59,8 +57,8 @@ fn acknowledgements_need_a_layer_that_collects_them() {
     let layers = [Box::new(Admission::new(AdmissionConfig::default())) as Box<dyn Protocol>].into();
     let mut s = Solo::topped(1, tagged(1), layers);
     s.install(alloc::sync::Arc::new(crate::View::new(1, tagged(1), [tagged(1)])));
-    let sync = app::AckOptions { level: crate::SyncLevel::OnDeliver, timeout: None, to: None };
-    let send = app::SendRequest {
+    let sync = send::AckOptions { level: crate::SyncLevel::OnDeliver, timeout: None, to: None };
+    let send = send::SendRequest {
         op: Some(OpId(1)),
         message: small(),
         try_only: false,

@@ -1,8 +1,7 @@
 //! Members whose address is wanted: each is asked for at most once per two seconds and a limited
 //! number of times, all that are due in one request.
 
-use crate::Time;
-use crate::Uuid;
+use crate::{Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,16 +1,15 @@
 //! What can be configured of discovery, by JGroups' names.
 
-use crate::attributes;
+use super::lookups::StaticHosts;
+use crate::stack::provider::DiscoveryProvider;
 use crate::types::bind_addr::BindAddr;
-use crate::wire::PingData;
-use crate::wire::ProtId;
+use crate::wire::{PingData, ProtId};
+use crate::{Endpoint, attributes};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::IpAddr;
-use core::net::Ipv4Addr;
-use core::net::Ipv6Addr;
-use core::net::SocketAddr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
 /// How members are looked for.
@@ -209,9 +208,9 @@ impl MpingConfig {
 attributes! {
     /// Discovery by a list of addresses (JGroups `TCPPING`).
     pub struct TcpPingConfig for "TCPPING" {
-        /// Where members may be; each stands for its port and the `port_range` ports above. Default
+        /// Where members may be, by address or by host name; each stands for its port and the `port_range` ports above. Default
         /// none: only members that ask us are found.
-        initial_hosts: Vec<SocketAddr> = Vec::new(),
+        initial_hosts: Vec<Endpoint> = Vec::new(),
         /// How many ports above each of `initial_hosts` are asked too. Default 2, as in JGroups'
         /// tcp.xml.
         port_range: u16 = 2,
@@ -232,6 +231,15 @@ attributes! {
         max_dynamic_hosts: u32 = 2000,
         /// The coordinator tells members of a new view where the others are. Default true.
         send_cache_on_join: bool = true,
+    }
+}
+
+impl TcpPingConfig {
+    /// Returns the provider that resolves the host names in `initial_hosts`, if there are any.
+    pub(crate) fn resolver(&self) -> Option<Box<dyn DiscoveryProvider>> {
+        let names: Vec<_> =
+            self.initial_hosts.iter().filter(|h| h.addr().is_none()).cloned().collect();
+        (!names.is_empty()).then(|| Box::new(StaticHosts(names)) as _)
     }
 }
 

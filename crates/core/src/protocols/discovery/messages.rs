@@ -1,25 +1,11 @@
 //! The messages of discovery (WIRE §10): requests, answers, and what a coordinator tells of its
 //! members.
 
-use super::Asked;
-use super::Discovery;
-use super::DiscoveryKind;
-use super::Role;
-use crate::Cx;
-use crate::Message;
-use crate::Uuid;
-use crate::stack::net::NetOp;
-use crate::stack::net::without_scope;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Decoded;
-use crate::wire::Flags;
-use crate::wire::PingData;
-use crate::wire::Reader;
-use crate::wire::header::Header;
-use crate::wire::header::PingHeader;
-use crate::wire::header::PingKind;
-use crate::wire::{self};
+use super::{Asked, Discovery, DiscoveryKind, Role};
+use crate::stack::net::{NetOp, without_scope};
+use crate::wire::header::{Header, PingHeader, PingKind};
+use crate::wire::{Address, Body, Decoded, Flags, PingData, Reader};
+use crate::{Cx, Message, Uuid, wire};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -37,6 +23,17 @@ impl Discovery {
     /// Asks who is there, by multicast or by asking every address where a member may be.
     pub(super) fn request(
         &mut self,
+        wanted: Option<&[Uuid]>,
+        initial: bool,
+        cx: &mut Cx<'_>,
+    ) -> Asked {
+        self.request_from(None, wanted, initial, cx)
+    }
+
+    /// Like [`Discovery::request`], but asks only `hosts` if they are given.
+    pub(super) fn request_from(
+        &mut self,
+        hosts: Option<BTreeSet<SocketAddr>>,
         wanted: Option<&[Uuid]>,
         initial: bool,
         cx: &mut Cx<'_>,
@@ -69,7 +66,7 @@ impl Discovery {
                 Asked::Everybody
             }
             DiscoveryKind::TcpPing(_) => {
-                let hosts = self.hosts(cx);
+                let hosts = hosts.unwrap_or_else(|| self.hosts(cx));
                 for at in &hosts {
                     self.counters.requests += 1;
                     self.send(Some((*at).into()), header.clone(), list, cx);
@@ -81,15 +78,19 @@ impl Discovery {
 
     /// Where members may be: the configured addresses with the ports above them, the same ports on
     /// our own host, and wherever a member was heard of. Without our own address.
-    fn hosts(&self, cx: &Cx<'_>) -> BTreeSet<SocketAddr> {
+    pub(super) fn hosts(&self, cx: &Cx<'_>) -> BTreeSet<SocketAddr> {
         let DiscoveryKind::TcpPing(c) = &self.kind else { return BTreeSet::new() };
         let own = cx.group().physical;
         let mut hosts = BTreeSet::new();
         for host in &c.initial_hosts {
             for port in host.port()..=host.port().saturating_add(c.port_range) {
-                hosts.insert(SocketAddr::new(host.ip(), port));
+                hosts.extend(host.addr().map(|at| SocketAddr::new(at.ip(), port)));
                 hosts.insert(SocketAddr::new(own.ip(), port));
             }
+        }
+        for at in self.lookups.iter().flat_map(|lookups| &lookups.addresses) {
+            let ports = at.port()..=at.port().saturating_add(c.port_range);
+            hosts.extend(ports.map(|port| SocketAddr::new(at.ip(), port)));
         }
         hosts.extend(self.dynamic_hosts.iter());
         hosts.extend(cx.group().addresses.known().map(|(_, at)| at));
@@ -158,7 +159,7 @@ impl Discovery {
         PingData::encode_list(of, &mut bytes);
         wire::Message { dest, body: Body::bytes(bytes), ..wire::Message::default() }
             .with_flags(Flags::OOB | Flags::DONT_BUNDLE)
-            .with_header(self.kind.id(), Header::Ping(header))
+            .with_header(self.id, Header::Ping(header))
     }
 
     fn send(&self, dest: Option<Address>, header: PingHeader, of: &[PingData], cx: &mut Cx<'_>) {

@@ -7,50 +7,25 @@
 
 mod address_lookup;
 mod config;
+mod lookups;
 mod messages;
 
-pub use config::DiscoveryKind;
-pub use config::LocalPingConfig;
-pub use config::MpingConfig;
-pub use config::PingConfig;
-pub use config::TcpPingConfig;
+pub use config::{DiscoveryKind, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig};
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
-use crate::Replied;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Found;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::Protocol;
-use crate::Purpose;
-use crate::Query;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
-use crate::stack::net::NetEvent;
-use crate::wire::Address;
-use crate::wire::PingData;
-use crate::wire::header::Header;
-use crate::wire::header::PingHeader;
-use crate::wire::header::PingKind;
+use crate::stack::net::{NetEvent, without_scope};
+use crate::wire::header::{Header, PingHeader, PingKind};
+use crate::wire::{Address, PingData, ProtId};
+use crate::{
+    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Facility, Flow, Found, Group, Interests,
+    MembershipEvent, Message, Protocol, Purpose, Query, Replied, Spec, Time, TimerKey, Uuid, View,
+};
 use address_lookup::AddressLookup;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use config::Common;
 use core::net::SocketAddr;
 use core::time::Duration;
+use lookups::Lookups;
 
 /// The wait of a joiner is over.
 const JOIN_OVER: TimerKey = TimerKey(1);
@@ -84,6 +59,10 @@ const UNKNOWN_GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Discovery {
     kind: DiscoveryKind,
+    name: &'static str,
+    id: ProtId,
+    /// Present if addresses come from a provider.
+    lookups: Option<Lookups>,
     common: Common,
     role: Role,
     search: Option<Search>,
@@ -142,7 +121,11 @@ impl Discovery {
     #[must_use]
     pub fn new(config: impl Into<DiscoveryKind>) -> Self {
         let kind = config.into();
+        let has_names = matches!(&kind, DiscoveryKind::TcpPing(c) if c.resolver().is_some());
         Self {
+            name: kind.name(),
+            id: kind.id(),
+            lookups: has_names.then(Lookups::default),
             common: kind.common(),
             kind,
             role: Role::Client,
@@ -157,9 +140,47 @@ impl Discovery {
         }
     }
 
+    /// Creates a layer that works like TCPPING, with the addresses that the
+    /// [`provider`](crate::plan::ProtocolFactory::provider) of its configuration finds. `name` must
+    /// be the name of that configuration, and `id` is the protocol id of the layer's header.
+    #[must_use]
+    pub fn with_provider(name: &'static str, id: ProtId) -> Self {
+        let config = TcpPingConfig { port_range: 0, ..TcpPingConfig::default() };
+        Self { name, id, lookups: Some(Lookups::default()), ..Self::new(config) }
+    }
+
+    fn is_looking_up(&self) -> bool {
+        self.lookups.as_ref().is_some_and(Lookups::is_running)
+    }
+
+    /// Asks the addresses that a lookup has added, if a discovery is still waiting for responses.
+    fn looked_up(&mut self, found: Option<Vec<SocketAddr>>, cx: &mut Cx<'_>) {
+        let known = self.hosts(cx);
+        let Some(lookups) = &mut self.lookups else { return };
+        lookups.finish(found, cx.group().physical);
+        let added: BTreeSet<SocketAddr> = &self.hosts(cx) - &known;
+        if self.role == Role::Leaving {
+            return;
+        }
+        if let Some(search) = &mut self.search {
+            let Asked::Hosts(asked) = &mut search.asked else { return };
+            asked.extend(added.iter().copied().map(without_scope));
+            if asked.is_empty() && search.found.is_empty() {
+                return self.end_search(cx);
+            }
+            let wanted = search.wanted.clone();
+            self.request_from(Some(added), wanted.as_deref(), true, cx);
+        } else if self.curious.values().any(|until| *until > cx.now) {
+            self.request_from(Some(added), None, false, cx);
+        }
+    }
+
     fn find(&mut self, purpose: Purpose, wanted: Option<Vec<Uuid>>, cx: &mut Cx<'_>) {
         let initial = purpose == Purpose::Join;
         let over = cx.now + self.common.join_wait;
+        if let Some(lookups) = &mut self.lookups {
+            lookups.refresh(self.id, cx);
+        }
         let asked = self.request(wanted.as_deref(), initial, cx);
         match purpose {
             Purpose::Join => {
@@ -168,7 +189,7 @@ impl Discovery {
                 let found = BTreeMap::new();
                 self.led = false;
                 self.search = Some(Search { wanted, asked, found, answered: false });
-                cx.arm(JOIN_OVER, if nobody { cx.now } else { over });
+                cx.arm(JOIN_OVER, if nobody && !self.is_looking_up() { cx.now } else { over });
                 cx.arm(JOIN_AGAIN, cx.now + self.common.join_wait / ASKS);
             }
             Purpose::Merge | Purpose::Addresses => {
@@ -186,7 +207,7 @@ impl Discovery {
             (Asked::Everybody, None) => true,
             (Asked::Hosts(_), None) | (Asked::Everybody, Some(_)) => false,
         };
-        if nobody && search.found.is_empty() {
+        if nobody && search.found.is_empty() && !self.is_looking_up() {
             self.end_search(cx);
         }
     }
@@ -215,6 +236,9 @@ impl Discovery {
             }
         }
         self.arm_hunt(cx);
+        if let Some(lookups) = &mut self.lookups {
+            lookups.update(self.id, cx);
+        }
         if self.speaks_for_others(cx) {
             self.disseminate(&old, cx);
         }
@@ -282,7 +306,7 @@ impl Discovery {
 
     fn remember_host(&mut self, at: SocketAddr) {
         let DiscoveryKind::TcpPing(c) = &self.kind else { return };
-        if c.initial_hosts.contains(&at) || self.dynamic_hosts.contains(&at) {
+        if c.initial_hosts.contains(&at.into()) || self.dynamic_hosts.contains(&at) {
             return;
         }
         self.dynamic_hosts.push_back(at);
@@ -292,7 +316,7 @@ impl Discovery {
     }
 
     fn receive(&mut self, src: Uuid, m: &Message, cx: &mut Cx<'_>) {
-        let Some(Header::Ping(h)) = m.headers.get(self.kind.id()) else {
+        let Some(Header::Ping(h)) = m.headers.get(self.id) else {
             return cx.drop_from_peer(DropReason::Malformed, Some(src));
         };
         let Ok(list) = messages::payload(m) else {
@@ -384,8 +408,8 @@ enum Heard {
 impl Protocol for Discovery {
     fn spec(&self) -> Spec {
         Spec {
-            name: self.kind.name(),
-            id: Some(self.kind.id()),
+            name: self.name,
+            id: Some(self.id),
             interests: Interests { events: true, ..Interests::default() },
             provides: &[Facility::Discovery],
             needs_below: &[Facility::Transport],
@@ -393,7 +417,10 @@ impl Protocol for Discovery {
         }
     }
 
-    fn stop(&mut self, _cx: &mut Cx<'_>) {
+    fn stop(&mut self, cx: &mut Cx<'_>) {
+        if let Some(lookups) = &mut self.lookups {
+            lookups.remove(self.id, cx);
+        }
         self.role = Role::Leaving;
         self.search = None;
         self.askers.clear();
@@ -403,7 +430,7 @@ impl Protocol for Discovery {
     }
 
     fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
-        let (src, id) = (batch.src, self.kind.id());
+        let (src, id) = (batch.src, self.id);
         batch.retain(|m| {
             if m.headers.get(id).is_none() {
                 return true;
@@ -455,11 +482,15 @@ impl Protocol for Discovery {
     }
 
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {
-        let NetEvent::Discovery(request) = ev else { return };
+        let request = match ev {
+            NetEvent::Discovery(request) => request,
+            NetEvent::Lookup(_, found) => return self.looked_up(found, cx),
+            _ => return,
+        };
         let Some(src) = request.src.as_ref().and_then(Address::uuid) else {
             return cx.drop_from_peer(DropReason::BadSender, None);
         };
-        let header = request.headers.get(self.kind.id());
+        let header = request.headers.get(self.id);
         if src == cx.local() {
             // A socket hears its own multicasts too.
         } else if self.role == Role::Leaving {
@@ -496,6 +527,9 @@ impl Protocol for Discovery {
 
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
+            Query::DiscoveryPlace(reply) if self.id != self.kind.id() => {
+                reply.send(alloc::format!("through {}", self.name))
+            }
             Query::DiscoveryPlace(reply) => reply.send(self.kind.place()),
             _ => None,
         }

@@ -6,35 +6,14 @@
 //! that would be coordinator without the suspects reports them. Never sends to one member alone, never
 //! excludes anybody itself.
 
-use crate::FailureEvent;
-use crate::MembershipEvent;
 use super::report_suspects;
-use crate::Batch;
-use crate::Cx;
-use crate::{Query, Replied};
-use crate::Dir;
-use crate::Event;
-use crate::Evidence;
-use crate::Flow;
-use crate::Message;
-use crate::MessageRun;
-use crate::RunFlow;
-use crate::Suspicion;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::Message as WireMessage;
-use crate::wire::ProtId;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::wire::header::NakAckHeader;
+use crate::wire::{Body, Header, Message as WireMessage, ProtId};
+use crate::{
+    Batch, Cx, Dir, Event, Evidence, FailureEvent, Flow, MembershipEvent, Message, MessageRun,
+    Query, Replied, RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -216,9 +195,7 @@ impl Protocol for FdAll3 {
 
     fn answer(&self, query: &Query<'_>, _group: &crate::Group) -> Option<Replied> {
         match query {
-            Query::Suspects(reply) => {
-                reply.send(self.suspects.values().copied().collect())
-            }
+            Query::Suspects(reply) => reply.send(self.suspects.values().copied().collect()),
             _ => None,
         }
     }
@@ -233,9 +210,7 @@ impl Protocol for FdAll3 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{Solo, id, view};
     use alloc::boxed::Box;
     use core::time::Duration;
 
@@ -308,7 +283,9 @@ mod tests {
         s.run(Duration::from_millis(5100));
         s.arrive(3, WireMessage::unicast(id(1), Body::Empty));
         let seen = s.above.lock().unwrap();
-        assert!(seen.iter().any(|(_, e)| matches!(e, Event::Failure(FailureEvent::Unsuspect(l)) if *l == [id(3)])));
+        assert!(seen.iter().any(
+            |(_, e)| matches!(e, Event::Failure(FailureEvent::Unsuspect(l)) if *l == [id(3)])
+        ));
     }
 
     #[test]

@@ -4,21 +4,13 @@ pub mod fd_all3;
 pub mod fd_sock2;
 pub mod verify_suspect2;
 
-pub use fd_all3::FdAll3;
-pub use fd_all3::FdAll3Config;
-pub use fd_sock2::FdSock2;
-pub use fd_sock2::FdSock2Config;
-pub use verify_suspect2::Verification;
-pub use verify_suspect2::VerifySuspect2;
-pub use verify_suspect2::VerifySuspect2Config;
-pub use verify_suspect2::VerifySuspectConfig;
+pub use fd_all3::{FdAll3, FdAll3Config};
+pub use fd_sock2::{FdSock2, FdSock2Config};
+pub use verify_suspect2::{
+    Verification, VerifySuspect2, VerifySuspect2Config, VerifySuspectConfig,
+};
 
-use crate::FailureEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::Query;
-use crate::Suspicion;
-use crate::Uuid;
+use crate::{Cx, Dir, FailureEvent, Query, Suspicion, Uuid};
 use alloc::collections::BTreeMap;
 
 /// Passes all known suspicions up if this member is the one to act on them, that is, if every member
@@ -28,7 +20,9 @@ use alloc::collections::BTreeMap;
 /// act alone if each had found only some of the members before this one.
 pub(crate) fn report_suspects(own: &BTreeMap<Uuid, Suspicion>, cx: &mut Cx<'_>) -> bool {
     let mut suspects = own.clone();
-    for answer in [cx.ask_below(|reply| Query::Suspects(reply)), cx.ask_above(|reply| Query::Suspects(reply))] {
+    for answer in
+        [cx.ask_below(|reply| Query::Suspects(reply)), cx.ask_above(|reply| Query::Suspects(reply))]
+    {
         let Some(others) = answer else { continue };
         for s in others.into_iter().filter(|s| cx.is_member(s.member)) {
             suspects.entry(s.member).or_insert(s);

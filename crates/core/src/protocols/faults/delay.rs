@@ -3,19 +3,8 @@
 //! With a spread of 0 the order is kept; with a spread, messages may overtake each other, as in a
 //! network.
 
-use crate::Batch;
-use crate::Cx;
-use crate::Flow;
-use crate::Message;
-use crate::SendRefusal;
-use crate::Time;
-use crate::TimerKey;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::{Batch, Cx, Flow, Message, SendRefusal, Time, TimerKey, attributes};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
@@ -133,8 +122,7 @@ impl Protocol for Delay {
 mod tests {
     use super::*;
     use crate::testing::solo::Solo;
-    use crate::wire::Body;
-    use crate::wire::Message as WireMessage;
+    use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
     fn member(config: DelayConfig) -> Solo {

@@ -3,17 +3,8 @@
 //! Stands above the transport as a rule; what it drops there the reliable protocols repair. The
 //! member's own looped-back messages pass unless `excludes_self` is off.
 
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Flow;
-use crate::Message;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 
 attributes! {
     /// Loses messages at random, for tests (JGroups `DISCARD`).
@@ -95,8 +86,7 @@ impl Protocol for Discard {
 mod tests {
     use super::*;
     use crate::testing::solo::Solo;
-    use crate::wire::Body;
-    use crate::wire::Message as WireMessage;
+    use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
     fn member(config: DiscardConfig) -> Solo {

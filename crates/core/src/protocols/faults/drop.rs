@@ -1,19 +1,10 @@
 //! DROP: loses the messages of certain protocols. In JGroups a program gives it filters; here they are
 //! names of protocols, so that a file can say it too.
 
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Flow;
-use crate::Message;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::AttrValue;
 use crate::wire::ProtId;
+use crate::{Batch, Cx, DropReason, Flow, Message, attributes};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -122,11 +113,8 @@ impl Protocol for Drop {
 mod tests {
     use super::*;
     use crate::testing::solo::Solo;
-    use crate::wire::Body;
-    use crate::wire::Header;
-    use crate::wire::Message as WireMessage;
-    use crate::wire::header::RsvpHeader;
-    use crate::wire::header::RsvpKind;
+    use crate::wire::header::{RsvpHeader, RsvpKind};
+    use crate::wire::{Body, Header, Message as WireMessage};
     use alloc::boxed::Box;
 
     fn marked() -> WireMessage {

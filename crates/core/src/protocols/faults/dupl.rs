@@ -1,15 +1,7 @@
 //! DUPL: copies of messages, as a network that delivers packets twice makes them.
 
-use crate::Batch;
-use crate::Cx;
-use crate::Flow;
-use crate::Message;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::{Batch, Cx, Flow, Message, attributes};
 
 attributes! {
     /// Copies messages, for tests (JGroups `DUPL`).
@@ -86,10 +78,8 @@ impl Protocol for Dupl {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
-    use crate::testing::solo::id;
-    use crate::wire::Body;
-    use crate::wire::Message as WireMessage;
+    use crate::testing::solo::{Solo, id};
+    use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
     #[test]

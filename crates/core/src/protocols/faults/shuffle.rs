@@ -1,17 +1,7 @@
 //! SHUFFLE: hands messages on in another order, as a network with several paths does.
 
-use crate::Batch;
-use crate::Cx;
-use crate::Flow;
-use crate::Message;
-use crate::SendRefusal;
-use crate::TimerKey;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
+use crate::{Batch, Cx, Flow, Message, SendRefusal, TimerKey, attributes};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -133,10 +123,8 @@ impl Protocol for Shuffle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::Solo;
-    use crate::testing::solo::id;
-    use crate::wire::Body;
-    use crate::wire::Message as WireMessage;
+    use crate::testing::solo::{Solo, id};
+    use crate::wire::{Body, Message as WireMessage};
     use alloc::boxed::Box;
 
     fn member(config: ShuffleConfig) -> Solo {

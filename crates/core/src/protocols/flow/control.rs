@@ -3,51 +3,21 @@
 //! A wait for credit ends by credit, by the members that owe it leaving the view, by withdrawal or
 //! by the stop of the stack; the application hears after one second who it is waiting for.
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use super::FlowSettings;
-use super::SlowMember;
 use super::credits::Account;
 use super::grants::multicasts_wait;
-use super::send_queue::Class;
-use super::send_queue::SendQueue;
-use super::send_queue::Waiting;
-use super::shares::REVIEW;
-use super::slow_receivers::REMIND;
-use super::slow_receivers::SlowReceivers;
-use super::whole::RefusedWhole;
-use super::whole::fragment_of;
-use crate::Replied;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Pool;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::Spec;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Traffic;
-use crate::Uuid;
-use crate::View;
+use super::send_queue::{Class, SendQueue, Waiting};
+use super::slow_receivers::{REMIND, SlowReceivers};
+use super::{FlowSettings, RefusedWhole, SlowMember, fragment_of};
 use crate::protocols::stable::who_holds_back;
-use crate::stack::query::Outstanding;
+use crate::stack::query::{CreditAccount, Outstanding, SendCapacity};
 use crate::stack::trace::Admitted;
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::wire::{Flags, Hints, ProtId};
+use crate::{
+    AppEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
+    MembershipEvent, Message, MessageRun, OpId, Pool, Protocol, Query, Replied, RunFlow,
+    SendRefusal, Spec, TimerKey, Trace, Traffic, Uuid, View, Withdrawal,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -190,7 +160,9 @@ impl Protocol for FlowControl {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Up, Event::Membership(MembershipEvent::View(v))) => self.install(v, cx),
-            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) if self.pool == Pool::Multicast => {
+            (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full }))
+                if self.pool == Pool::Multicast =>
+            {
                 self.window_full = *full;
                 if !full {
                     self.pump(None, cx);
@@ -198,7 +170,9 @@ impl Protocol for FlowControl {
             }
             (Dir::Down, Event::Flow(FlowEvent::CallsPending(true))) => self.overdraw_all(cx),
             (Dir::Down, Event::Flow(FlowEvent::Overrun(bytes))) => self.share_out(*bytes, cx),
-            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => self.withdraw(*op, *cause, cx),
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
+                self.withdraw(*op, *cause, cx)
+            }
             _ => {}
         }
         Flow::Pass
@@ -589,4 +563,155 @@ fn trace_admitted(msg: &Message, cx: &mut Cx<'_>) {
 /// can do without its own copy; a unicast to oneself comes back whatever its hints say.
 pub(super) fn loops_back(w: &Waiting) -> bool {
     !w.msg.is_multicast() || !w.msg.hints.contains(Hints::DONT_LOOPBACK)
+}
+
+// After a socket was overrun, each sender has credit for its share of it (decision 046).
+/// Who has sent nothing since the last time gets all its credit again.
+pub(super) const REVIEW: TimerKey = TimerKey(4);
+const REVIEW_EVERY: Duration = Duration::from_millis(200);
+/// Everybody does so long after the last overrun.
+const LASTS: Duration = Duration::from_secs(10);
+/// No share is smaller: half of it is granted at a time, which is enough for any datagram.
+const LEAST: u64 = 2 << 16;
+
+impl FlowControl {
+    /// A socket that holds so many bytes was overrun. Own multicasts come to it too. Members of JGroups
+    /// keep all their credit: they would wait for `max_block_time` before they ask.
+    pub(super) fn share_out(&mut self, bytes: u64, cx: &mut Cx<'_>) {
+        let share = (bytes / self.accounts.len().max(1) as u64).max(LEAST);
+        for (_, a) in self
+            .accounts
+            .iter_mut()
+            .filter(|(m, _)| **m != cx.local() && capabilities::is_rgroups(**m))
+        {
+            a.inc.confine(share, cx.now + LASTS, &self.settings.terms);
+        }
+        self.review_later(cx);
+    }
+
+    pub(super) fn review_shares(&mut self, cx: &mut Cx<'_>) {
+        let terms = &self.settings.terms;
+        let grants: Vec<(Uuid, Option<u64>)> = self
+            .accounts
+            .iter_mut()
+            .map(|(m, a)| (*m, a.inc.review_share(cx.now, terms)))
+            .collect();
+        for (m, grant) in grants {
+            self.grant(m, grant, cx);
+        }
+        self.review_later(cx);
+    }
+
+    fn review_later(&self, cx: &mut Cx<'_>) {
+        if cx.armed(REVIEW).is_none() && self.accounts.values().any(|a| a.inc.is_confined()) {
+            cx.arm(REVIEW, cx.now + REVIEW_EVERY);
+        }
+    }
+}
+
+// What leaves a line without being sent: for a view, or because its call has ended.
+impl FlowControl {
+    /// What was to leave in the view before and has not may not wait any longer.
+    pub(super) fn refuse_bound(&mut self, cx: &mut Cx<'_>) {
+        let was_full = self.is_full();
+        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
+        for dest in lines {
+            let Some(mut line) = self.lines.remove(&dest) else { continue };
+            let taken = line.take_bound(cx.now, self.settings.max_block_time);
+            self.put_back(dest, line, cx);
+            for mut w in taken {
+                self.forget(&w);
+                cx.discard(&mut w.msg, SendRefusal::WouldBlock { by: Vec::new() });
+            }
+        }
+        if was_full && !self.is_full() {
+            cx.raise(Dir::Up, FlowEvent::Writable);
+        }
+    }
+
+    pub(super) fn refuse_line(&mut self, dest: Option<Uuid>, why: &SendRefusal, cx: &mut Cx<'_>) {
+        let was_full = self.is_full();
+        let Some(mut line) = self.lines.remove(&dest) else { return };
+        let all: Vec<Waiting> = line.take_all().collect();
+        for mut w in all {
+            self.forget(&w);
+            cx.discard(&mut w.msg, why.clone());
+        }
+        self.put_back(dest, line, cx);
+        if was_full {
+            cx.raise(Dir::Up, FlowEvent::Writable);
+        }
+    }
+
+    pub(super) fn withdraw(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
+        let was_full = self.is_full();
+        let lines: Vec<Option<Uuid>> = self.lines.keys().copied().collect();
+        for dest in lines {
+            let mut by = self.blockers(dest, cx.local());
+            self.add_who_holds_back(dest, &mut by, cx);
+            let Some(mut line) = self.lines.remove(&dest) else { continue };
+            let taken = line.withdraw(op, cx.now, self.settings.max_block_time);
+            self.put_back(dest, line, cx);
+            let any = !taken.is_empty();
+            for mut w in taken {
+                self.forget(&w);
+                let why = cause.refusal(|| by.clone());
+                cx.discard(&mut w.msg, why);
+            }
+            if any {
+                self.pump(dest, cx);
+            }
+        }
+        if was_full && !self.is_full() {
+            cx.raise(Dir::Up, FlowEvent::Writable);
+        }
+    }
+}
+
+// What the layer tells of itself: how much a line takes, how an account stands.
+impl FlowControl {
+    pub(super) fn room(
+        &self,
+        dest: Option<Uuid>,
+        class: Class,
+        length: u64,
+        local: Uuid,
+    ) -> SendCapacity {
+        let max = self.settings.max_blocked;
+        let line = self.lines.get(&dest);
+        let credit = self.targets(dest, true, local).map(|(_, a)| a.out.balance()).min();
+        let next = line.is_none_or(|l| l.is_open_to(class, length));
+        let lacking = self.limiters(dest, true, length, local);
+        let stands_still = self.window_full && dest.is_none();
+        let immediate = next && lacking.is_empty() && !stands_still;
+        SendCapacity {
+            line_open: line.is_none() || !self.is_full(),
+            immediate,
+            credit: if next { credit.unwrap_or(u64::MAX) } else { 0 },
+            free_bytes: max.saturating_sub(self.waiting_bytes),
+            free_messages: self.settings.max_blocked_messages.saturating_sub(self.waiting_messages),
+            limited_by: match (immediate, next) {
+                (true, _) => Vec::new(),
+                (false, true) => lacking,
+                (false, false) => self.blockers(dest, local),
+            },
+        }
+    }
+
+    pub(super) fn gauge(&self, peer: Uuid, a: &Account, local: Uuid) -> CreditAccount {
+        let dest = self.line_of(peer);
+        let waiting = self.lines.get(&dest).into_iter().flat_map(SendQueue::all);
+        let waiting = waiting.filter(|w| loops_back(w) || peer != local);
+        let heads = self.heads_cost(dest, peer, a, local);
+        CreditAccount {
+            peer,
+            balance: a.out.balance(),
+            shown: a.out.balance() as i64 - heads as i64,
+            waiting: waiting.map(|w| a.cost(w.length)).sum(),
+            unconsumed: a.inc.unconsumed(),
+            ungranted: a.inc.ungranted(),
+            max: self.settings.terms.max,
+            charged: a.out.charged(),
+        }
+    }
 }

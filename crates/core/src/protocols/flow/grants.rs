@@ -1,30 +1,14 @@
 //! The receiving half of flow control: what arrives is counted, what is consumed is granted, and
 //! requests are answered.
 
-use super::control::FlowControl;
-use super::control::RESYNC;
-use super::credits::Account;
-use super::credits::Transit;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::Pool;
-use crate::Query;
-use crate::Receipt;
-use crate::Trace;
-use crate::Uuid;
-use crate::stack::query::WindowGauge;
-use crate::stack::query::WindowKind;
+use super::control::{FlowControl, RESYNC};
+use super::credits::{Account, Transit};
+use crate::stack::query::{WindowGauge, WindowKind};
 use crate::types::batch::Marks;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::FcHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Query, Receipt, Trace, Uuid, wire};
 use alloc::vec::Vec;
 
 impl FlowControl {

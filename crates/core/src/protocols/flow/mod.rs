@@ -7,27 +7,19 @@
 
 mod control;
 mod credits;
-mod gauges;
 mod grants;
-mod refusing;
 mod runs;
 mod send_queue;
-mod shares;
 mod slow_receivers;
 #[cfg(test)]
 mod tests;
-mod whole;
 
 pub use control::FlowControl;
 
-pub(crate) use whole::RefusedWhole;
-pub(crate) use whole::fragment_of;
-
-use crate::Pool;
-use crate::types::attributes::AttrValue;
-use crate::types::attributes::ByteSize;
-use alloc::string::String;
-use alloc::string::ToString;
+use crate::types::attributes::{AttrValue, ByteSize};
+use crate::wire::{Header, ProtId};
+use crate::{Cx, Message, Pool, SendRefusal, wire};
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 use credits::Terms;
@@ -234,3 +226,38 @@ macro_rules! flow_config {
 
 flow_config!(MfcConfig, "MFC", Multicast, "Flow control of multicasts (`MFC`).");
 flow_config!(UfcConfig, "UFC", Unicast, "Flow control of unicasts (`UFC`).");
+
+/// Refuses all fragments of a message once its first fragment is refused. Holds the id of the last
+/// refused message while more of its fragments may follow.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedWhole(Option<i64>);
+
+impl RefusedWhole {
+    /// Refuses a message, or its first fragment.
+    pub(crate) fn refuse(&mut self, msg: &mut Message, why: SendRefusal, cx: &mut Cx<'_>) {
+        self.0 = fragment_of(msg).map(|(id, _)| id);
+        cx.discard(msg, why);
+    }
+
+    /// Whether `msg` is a later fragment of what was refused. It is discarded then.
+    pub(crate) fn takes_too(&mut self, msg: &mut Message, cx: &mut Cx<'_>) -> bool {
+        let later = fragment_of(msg).filter(|(_, n)| *n > 0);
+        if later.is_some_and(|(id, _)| self.0 == Some(id)) {
+            cx.discard(msg, SendRefusal::Withdrawn);
+            return true;
+        }
+        self.0 = None;
+        false
+    }
+}
+
+/// The number of the message that `msg` is a fragment of, and which fragment it is.
+pub(crate) fn fragment_of(msg: &wire::Message) -> Option<(i64, i32)> {
+    [ProtId::FRAG2, ProtId::FRAG3, ProtId::FRAG4].into_iter().find_map(|id| {
+        match msg.headers.get(id)? {
+            Header::Frag(f) => Some((f.id, f.frag)),
+            Header::Frag3(f) => Some((i64::from(f.id), f.frag)),
+            _ => None,
+        }
+    })
+}

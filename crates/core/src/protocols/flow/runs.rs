@@ -1,16 +1,12 @@
 //! Rows of multicasts: charged, and counted, as a whole.
 
+use super::RefusedWhole;
 use super::control::FlowControl;
-use super::credits::Account;
-use super::credits::COST_FLOOR;
-use super::whole::RefusedWhole;
-use crate::Cx;
-use crate::MessageRun;
-use crate::RunFlow;
-use crate::Trace;
+use super::credits::{Account, COST_FLOOR};
 use crate::stack::trace::Admitted;
 use crate::types::message_run;
 use crate::wire::ProtId;
+use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl FlowControl {
     /// A row is charged if there is credit for all of it, and nothing waits.

@@ -6,11 +6,9 @@
 //! ever, and an answer is not stuck behind bulk data.
 
 use super::credits::COST_FLOOR;
-use super::whole::fragment_of;
-use crate::Message;
-use crate::OpId;
-use crate::Time;
+use super::fragment_of;
 use crate::wire::Hints;
+use crate::{Message, OpId, Time};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;

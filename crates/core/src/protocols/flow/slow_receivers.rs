@@ -5,22 +5,12 @@
 //! that gave none for the whole time is as good as gone for those who send to it, although it may
 //! answer every question of failure detection: the coordinator is asked to go on without it.
 
-use crate::AckEvent;
-use crate::MembershipEvent;
-use super::FlowSettings;
-use super::SlowMember;
 use super::control::FlowControl;
 use super::credits::Transit;
 use super::grants::connection;
-use crate::Cx;
-use crate::Dir;
-use crate::Evidence;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use super::{FlowSettings, SlowMember};
+use crate::{AckEvent, Cx, Dir, Evidence, MembershipEvent, Time, TimerKey, Trace, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 

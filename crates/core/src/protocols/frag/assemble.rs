@@ -7,26 +7,14 @@
 //! will never arrive is discarded once the stream that carried it is interrupted (decision 060).
 
 use super::add;
-use crate::Consumed;
-use crate::DropReason;
-use crate::Message;
-use crate::Pool;
-use crate::Uuid;
-use crate::protocols::reliable::connection_id;
-use crate::protocols::reliable::sequence_number;
-use crate::protocols::reliable::take_number;
+use crate::protocols::reliable::{connection_id, sequence_number, take_number};
 use crate::stack::query::StreamPosition;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::Flags;
-use crate::wire::Reader;
 use crate::wire::header::FragHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Decode, Flags, Reader};
+use crate::{Consumed, DropReason, Message, Pool, Uuid, wire};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

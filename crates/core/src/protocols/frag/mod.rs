@@ -15,40 +15,18 @@ mod split;
 #[cfg(test)]
 mod tests;
 
-use crate::MembershipEvent;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Spec;
-use crate::Traffic;
 use crate::stack::size;
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::{self};
+use crate::wire::{Header, Hints, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, Group, Interests, MembershipEvent,
+    Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, SendToken, Spec, Traffic,
+    wire,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use assemble::Assembler;
-use assemble::LastFragment;
-use assemble::Outcome;
-use assemble::Route;
+use assemble::{Assembler, LastFragment, Outcome, Route};
 
 crate::attributes! {
     /// Fragmentation (`FRAG2`).

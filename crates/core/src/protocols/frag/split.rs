@@ -1,14 +1,8 @@
 //! Cutting a message. Byte payloads are sliced; anything else is encoded once and its encoding is
 //! sliced.
 
-use crate::wire::Body;
-use crate::wire::Encode;
-use crate::wire::Header;
-use crate::wire::Headers;
-use crate::wire::Hints;
-use crate::wire::Message;
-use crate::wire::ProtId;
 use crate::wire::header::FragHeader;
+use crate::wire::{Body, Encode, Header, Headers, Hints, Message, ProtId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -1,25 +1,14 @@
 //! Fragmentation must not be noticed, except by memory and packet sizes.
 
 use super::*;
-use crate::OpId;
-use crate::Pool;
-use crate::Rng;
-use crate::Time;
-use crate::Uuid;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::protocols::reliable::ReliableUnicast;
-use crate::protocols::reliable::Unicast3Config;
-use crate::testing::cluster::Cluster;
-use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::reliable::{ReliableUnicast, Unicast3Config};
+use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::solo::{Solo, id, view};
 use crate::types::attributes::ByteSize;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::header::FragHeader;
-use crate::wire::header::UnicastHeader;
+use crate::wire::header::{FragHeader, UnicastHeader};
+use crate::wire::{Body, Flags};
+use crate::{OpId, Pool, Rng, Time, Uuid};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::time::Duration;

@@ -1,13 +1,8 @@
 //! Batches that come up: the messages of GMS are taken out, and at a view the batch is split.
 
 use super::Gms;
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::wire::Address;
-use crate::wire::Header;
-use crate::wire::ProtId;
+use crate::wire::{Address, Header, ProtId};
+use crate::{Batch, Cx, DropReason, Message};
 
 /// Whether a member of another site sent this: it is in no view of ours, ever.
 pub(super) fn is_of_another_site(m: &Message) -> bool {

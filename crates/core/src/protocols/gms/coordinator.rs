@@ -4,36 +4,19 @@
 //! becoming coordinator is one step (BEHAVIOURS M16). The coordinator installs its view first, then
 //! multicasts it, then answers the joiners: nobody can be in a view that its creator has not got.
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use super::ACKS;
-use super::BUNDLE;
-use super::Gms;
-use super::Role;
 use super::member::Windows;
-use super::payload;
 use super::requests::NextView;
-use super::synchrony::is_synchronous;
-use super::synchrony::unnumbered;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Message;
-use crate::Query;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::synchrony::{is_synchronous, unnumbered};
+use super::{ACKS, BUNDLE, Gms, Role, payload};
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
-use crate::wire::Address;
-use crate::wire::Flags;
-use crate::wire::SeqnoPair;
 use crate::wire::header::GmsHeader;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::{Address, Flags, SeqnoPair};
+use crate::{
+    Cx, Digest, Dir, DropReason, Event, MembershipEvent, Message, Query, StabilityEvent, Time,
+    Uuid, View, ViewId,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -274,7 +257,10 @@ impl Gms {
 
     /// Nothing that the digest of a view names may be dropped before those who need it have it.
     pub(super) fn suspended_for_view(&self) -> Event {
-        Event::Stability(StabilityEvent::SuspendStable(Suspension::View, self.config.view_ack_collection_timeout * 2))
+        Event::Stability(StabilityEvent::SuspendStable(
+            Suspension::View,
+            self.config.view_ack_collection_timeout * 2,
+        ))
     }
 
     /// The wait for acknowledgements is over, one way or the other.
@@ -393,7 +379,7 @@ impl Gms {
     /// The own digest for the members of `view`, joiners at the start: those given, and those that wait
     /// for their answer. `None` if a member is unknown.
     fn digest_for(&self, view: &View, joiners: &[Uuid], cx: &Cx<'_>) -> Option<Digest> {
-        let Some(own) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
+        let own = cx.ask_below(|reply| Query::Digest(reply))?;
         let pair = |m: &Uuid| match joiners.contains(m) {
             true => Some(SeqnoPair::default()),
             false => own

@@ -3,12 +3,9 @@
 //! LEAVE_RSP is unreliable. A leaver that misses it asks again, which only helps while a member is left
 //! to answer. So a member does not finish its own leave while an answer is unacknowledged.
 
-use crate::Time;
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{Time, Uuid, View};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// See the module documentation. Java members do not acknowledge and are not tracked.

@@ -7,12 +7,8 @@
 //! is dropped and counted. Never revives
 //! what a member sent before a view excluded it (DECISIONS 7).
 
-use crate::Batch;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
 use crate::wire::Encode;
+use crate::{Batch, Message, Time, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;

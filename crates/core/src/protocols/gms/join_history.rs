@@ -1,13 +1,9 @@
 //! What a joiner has heard and tried: for its decisions, and for the words in which a join that
 //! fails, or that ends alone, is explained.
 
-use crate::Cx;
-use crate::Query;
-use crate::Time;
-use crate::Uuid;
 use crate::stack::event::Found;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{Cx, Query, Time, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -132,10 +128,9 @@ impl JoinHistory {
 
     /// Whom we looked for where, who answered, and what came of it.
     pub(super) fn in_words(&self, cx: &Cx<'_>) -> String {
-        let place = match cx.ask_below(|reply| Query::DiscoveryPlace(reply)) {
-            Some(place) => place,
-            _ => String::from("by discovery"),
-        };
+        let place = cx
+            .ask_below(|reply| Query::DiscoveryPlace(reply))
+            .unwrap_or_else(|| String::from("by discovery"));
         let times = match self.rounds {
             1 => String::from("once"),
             n => format!("{n} times"),

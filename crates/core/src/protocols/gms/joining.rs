@@ -6,28 +6,16 @@
 //! join fails; to form a group beside it would split the group. So every join ends in bounded time,
 //! whatever discovery remembers.
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
-use super::Gms;
-use super::JOIN;
-use super::Role;
 use super::join_history::label;
 use super::member::Windows;
 use super::payload::JoinAnswer;
-use super::payload::{self};
-use crate::AppEvent;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::Purpose;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
+use super::{Gms, JOIN, Role, payload};
 use crate::stack::event::Found;
 use crate::wire::SeqnoPair;
+use crate::{
+    AppEvent, Cx, Digest, Dir, DiscoveryEvent, DropReason, MembershipEvent, Message, Purpose, Time,
+    Trace, Uuid, View,
+};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;

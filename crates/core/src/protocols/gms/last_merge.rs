@@ -4,14 +4,9 @@
 //! the next view as an ordinary one would wait for ever for what those sent while they were apart, and
 //! may have discarded since. So it is sent first to whoever needs a later one.
 
-use super::Gms;
-use super::payload;
-use crate::Cx;
-use crate::Digest;
-use crate::ReferenceDigest;
-use crate::Uuid;
-use crate::View;
+use super::{Gms, payload};
 use crate::wire::Flags;
+use crate::{Cx, Digest, ReferenceDigest, Uuid, View};
 use alloc::sync::Arc;
 
 /// A merged view with its digest.

@@ -7,19 +7,10 @@
 //! other leavers stays until they acknowledge it, because it may be the last that can (decision 057). After
 //! [`AppEvent::Disconnected`](crate::AppEvent::Disconnected) the driver stops the stack.
 
-use super::Gms;
-use super::LEAVE;
-use super::Role;
 use super::payload::LeaveNotice;
-use super::payload::{self};
-use crate::AppEvent;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::Query;
-use crate::Time;
-use crate::Uuid;
+use super::{Gms, LEAVE, Role, payload};
 use crate::types::capabilities;
+use crate::{AppEvent, Cx, DropReason, Message, Query, Time, Uuid};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

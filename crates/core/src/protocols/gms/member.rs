@@ -1,30 +1,18 @@
 //! What every member does with views: takes those that are newer and contain it, installs them,
 //! acknowledges them, and helps whoever has missed one.
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use super::CURIOUS;
-use super::Gms;
-use super::MAX_EXCLUDED;
-use super::Role;
 use super::last_merge::may_hide_a_merge;
-use super::payload::Announced;
-use super::payload::Misfit;
-use super::payload::{self};
+use super::payload::{Announced, Misfit};
 use super::view_recovery::ViewRecovery;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::GroupChange;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::reliable::multicast_number;
+use super::{CURIOUS, Gms, MAX_EXCLUDED, Role, payload};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
+use crate::types::message::multicast_number;
+use crate::{
+    Cx, Digest, Dir, DropReason, GroupChange, MembershipEvent, Message, StabilityEvent, Time, Uuid,
+    View,
+};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;

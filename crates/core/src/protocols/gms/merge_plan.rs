@@ -1,12 +1,8 @@
 //! Who merges with whom. Computed from views alone, so the same reports give the same plan.
 
-use crate::Digest;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
 use crate::wire::SeqnoPair;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{Digest, Uuid, View, ViewId};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -110,8 +106,7 @@ pub(super) fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
 
     fn report(m: u64, n: u64, members: &[u64]) -> (Uuid, View) {
         (id(m), View::clone(&view(n, members)))

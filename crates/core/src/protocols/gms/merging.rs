@@ -5,31 +5,16 @@
 //! Whoever does not answer is left out and merged in a later round. Every member that takes part
 //! gives up by its own clock, so a leader that dies blocks nobody (BEHAVIOURS G04).
 
-use crate::StabilityEvent;
-use super::Gms;
-use super::MERGE;
-use super::Role;
 use super::merge_plan::Part;
-use super::merge_plan::{self};
-use super::payload;
-use super::subgroup::Contribution;
-use super::subgroup::answer_to;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::subgroup::{Contribution, answer_to};
+use super::{Gms, MERGE, Role, merge_plan, payload};
 use crate::types::suspensions::Suspension;
 use crate::wire::MergeId;
-use crate::wire::header::GmsHeader;
-use crate::wire::header::GmsKind;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::header::{GmsHeader, GmsKind};
+use crate::{
+    Cx, Digest, Dir, DropReason, Message, StabilityEvent, Time, Trace, Uuid, View, ViewId,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// A merge that this member takes part in.

@@ -35,17 +35,11 @@ mod synchrony;
 mod tests;
 mod view_recovery;
 
-use crate::DiscoveryEvent;
-use crate::FailureEvent;
-use crate::FlushEvent;
-use crate::MembershipEvent;
-use self::batches::drop_multicasts;
-use self::batches::is_of_another_site;
+use self::batches::{drop_multicasts, is_of_another_site};
 use self::coordinator::AckRound;
 use self::dismissals::Dismissals;
-use self::holding::Held;
-use self::holding::Limits;
 pub(crate) use self::holding::cost as holding_cost;
+use self::holding::{Held, Limits};
 use self::join_history::JoinHistory;
 use self::last_merge::LastMerge;
 use self::leaving::Leave;
@@ -53,42 +47,17 @@ use self::merging::Merging;
 use self::pending::Pending;
 use self::requests::Requests;
 use self::view_recovery::ViewRecovery;
-use crate::Replied;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Flow;
-use crate::Group;
-use crate::GroupChange;
-use crate::Message;
-use crate::MessageRun;
-use crate::Purpose;
-use crate::Query;
-use crate::RunFlow;
-use crate::Suspicion;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
 use crate::wire::ProtId;
-use crate::wire::header::GmsHeader;
-use crate::wire::header::GmsKind;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::header::{GmsHeader, GmsKind};
+use crate::{
+    AppEvent, Batch, Cx, Digest, Dir, DiscoveryEvent, DropReason, Event, FailureEvent, Flow,
+    FlushEvent, Group, GroupChange, MembershipEvent, Message, MessageRun, Purpose, Query, Replied,
+    RunFlow, Suspicion, Time, TimerKey, Trace, Uuid, View, ViewId, attributes,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -126,7 +95,7 @@ attributes! {
         /// `leave_timeout`: the answer is not reliable.
         leave_retry_interval: Duration = Duration::from_millis(50),
         /// Whether members that install the same two views one after the other deliver the same
-        /// between them, of every sender; see docs/view-synchrony.md. In force where all members of
+        /// between them, of every sender; see docs/guide/view-synchrony.md. In force where all members of
         /// the new view want it. Needs NAKACK2. Default false; a stack with SEQUENCER wants it in any
         /// case. Not in JGroups, which has FLUSH until version 4.
         view_synchrony: bool = false,
@@ -485,7 +454,10 @@ impl Protocol for Gms {
                 self.disconnect(cx);
                 Flow::Stop
             }
-            (Dir::Up, Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members })) => {
+            (
+                Dir::Up,
+                Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }),
+            ) => {
                 self.found(members, cx);
                 Flow::Stop
             }
@@ -560,9 +532,9 @@ impl Protocol for Gms {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::MergeRunning(reply) => reply.send(self.merging.is_some()),
-            Query::MergeImminent(now, reply) => reply.send(
-                *now < self.merge_expected_until || self.waiting_merge().is_some(),
-            ),
+            Query::MergeImminent(now, reply) => {
+                reply.send(*now < self.merge_expected_until || self.waiting_merge().is_some())
+            }
             Query::Leaves(m, reply) => reply.send(self.requests.leaves(*m)),
             Query::Removed(m, reply) => reply.send(self.is_frozen(*m)),
             Query::HoldRoom { from, coming, coming_in_all, reply } => {

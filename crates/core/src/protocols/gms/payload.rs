@@ -1,31 +1,13 @@
 //! The messages of GMS: how each is built and how its payload is read (WIRE §17.1 to 17.3). Reading
 //! gives `None` for whatever makes no sense; the caller drops and counts it.
 
-use crate::Digest;
-use crate::Message;
-use crate::ReferenceDigest;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DeltaView;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::JoinRsp;
-use crate::wire::MergeId;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::SeqnoPair;
-use crate::wire::ViewDigest;
-use crate::wire::ViewKind;
-use crate::wire::WriteExt;
-use crate::wire::address_codec::decode_addrs;
-use crate::wire::address_codec::encode_addrs;
-use crate::wire::header::GmsHeader;
-use crate::wire::header::GmsKind;
-use crate::wire::{self};
+use crate::wire::address_codec::{decode_addrs, encode_addrs};
+use crate::wire::header::{GmsHeader, GmsKind};
+use crate::wire::{
+    Body, Decode, DeltaView, Encode, Flags, Header, JoinRsp, MergeId, ProtId, Reader, SeqnoPair,
+    ViewDigest, ViewKind, WriteExt,
+};
+use crate::{Digest, Message, ReferenceDigest, Uuid, View, ViewId, wire};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -77,7 +59,7 @@ pub(super) fn join_response(
     digest: &Digest,
     flags: Flags,
 ) -> Option<Message> {
-    let rsp = JoinRsp::welcome(&view.to_wire(), ReferenceDigest::of(view, digest)?.to_wire());
+    let rsp = JoinRsp::accept(&view.to_wire(), ReferenceDigest::of(view, digest)?.to_wire());
     Some(message(Some(joiner), header(GmsKind::JoinRsp), encoded(&rsp), flags))
 }
 
@@ -92,7 +74,7 @@ pub(super) fn leave_retry(to: Uuid, leaver: Uuid) -> Message {
     message(Some(to), of_member(GmsKind::LeaveReq, leaver), Body::Empty, flags)
 }
 
-/// The request of `leaver`, with the members that it knows to have left (docs/wire-extensions.md).
+/// The request of `leaver`, with the members that it knows to have left (docs/reference/wire-extensions.md).
 pub(super) fn leave_with_resigned(to: Uuid, leaver: Uuid, resigned: &[Uuid]) -> Message {
     let mut request = leave_retry(to, leaver);
     request.wire.body = member_list(resigned);
@@ -106,7 +88,7 @@ fn member_list(members: &[Uuid]) -> Body {
     Body::bytes(b.freeze())
 }
 
-/// The payload of a LEAVE_RSP between rgroups members that is not an answer (docs/wire-extensions.md).
+/// The payload of a LEAVE_RSP between rgroups members that is not an answer (docs/reference/wire-extensions.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaveNotice {
     /// To a leaver: its request is queued behind a view change or a merge.

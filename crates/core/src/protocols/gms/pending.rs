@@ -6,25 +6,14 @@
 //! But a merged view is not skipped, for nothing else tells the layers above and the application that
 //! members were apart: what follows it waits behind it (decision 041).
 
-use crate::FlushEvent;
-use super::Gms;
 use super::last_merge::LastMerge;
 use super::member::Windows;
-use super::payload;
 use super::synchrony::is_synchronous;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::Message;
-use crate::Query;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::{Gms, payload};
 use crate::types::capabilities;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
-use crate::wire::header::GmsHeader;
-use crate::wire::header::GmsKind;
+use crate::wire::header::{GmsHeader, GmsKind};
+use crate::wire::{ProtId, SeqnoPair};
+use crate::{Batch, Cx, Dir, FlushEvent, Message, Query, Uuid, View, ViewId};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -121,8 +110,8 @@ impl Gms {
         let stays = |m: &Uuid| *m != local && view.contains(*m);
         // Alone among members of JGroups there is nobody to ask. But the tail of a sequencer has messages of
         // those who stay, and that they may be missing has to be said.
-        let ordered =
-            cx.ask_above(|reply| Query::Sequencer(reply)).is_some() && !view.contains(current.coordinator());
+        let ordered = cx.ask_above(|reply| Query::Sequencer(reply)).is_some()
+            && !view.contains(current.coordinator());
         capabilities::is_rgroups(local)
             && current.members.iter().any(|m| !view.contains(*m))
             && current
@@ -255,8 +244,7 @@ impl Gms {
 mod tests {
     use super::*;
     use crate::protocols::gms::GmsConfig;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
 
     /// In a view of 1 and 2, where one with 3 and 4 waits.
     fn waiting() -> Gms {

@@ -4,9 +4,7 @@
 //! Every member keeps leavers and suspects, not only the coordinator, so that "everybody before me
 //! goes" is one look at one set, and nothing has to be told again when the coordinator changes.
 
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use crate::{Time, Uuid, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;

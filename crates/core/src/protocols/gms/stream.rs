@@ -4,8 +4,7 @@
 //! the coordinator multicast before. A member that lags behind gets the view by unicast instead, and
 //! those multicasts arrive after it. SEQUENCER must know which ones they are (decision 067).
 
-use crate::Uuid;
-use crate::ViewId;
+use crate::{Uuid, ViewId};
 
 /// Tracks whether a view has overtaken the coordinator's multicasts.
 #[derive(Debug, Default)]

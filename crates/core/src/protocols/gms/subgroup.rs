@@ -1,28 +1,16 @@
 //! Merging, as the speaker of a part: collects the digest of its members, hands it to the leader,
 //! installs the merged view. And as a member of the part: answers with the own digest entry.
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use super::Gms;
-use super::Role;
 use super::member::Windows;
-use super::merging::Lead;
-use super::merging::Merging;
-use super::payload;
+use super::merging::{Lead, Merging};
 use super::synchrony::unnumbered;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::Query;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
+use super::{Gms, Role, payload};
 use crate::types::suspensions::Suspension;
-use crate::wire::MergeId;
-use crate::wire::SeqnoPair;
+use crate::wire::{MergeId, SeqnoPair};
+use crate::{
+    Cx, Digest, Dir, DropReason, MembershipEvent, Message, Query, StabilityEvent, Time, Trace,
+    Uuid, View,
+};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -69,7 +57,10 @@ impl Gms {
         let give_up_at = cx.now + self.config.merge_timeout * 2;
         self.merge_expected_until = give_up_at;
         self.contributions += 1;
-        cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2));
+        cx.raise(
+            Dir::Down,
+            StabilityEvent::SuspendStable(Suspension::Merge, self.config.merge_timeout * 2),
+        );
         let alone = members.len() == 1;
         if !alone {
             // Our own entry is taken when our copy comes back, so that it covers this message.

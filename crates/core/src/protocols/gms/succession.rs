@@ -2,13 +2,10 @@
 //! successor gives its own first view the same number, or a lower one, which those who have the other
 //! view do not take: there the numbers of views only grow.
 
-use super::Gms;
-use super::Role;
 use super::payload::Announced;
 use super::requests::NextView;
-use crate::Cx;
-use crate::Uuid;
-use crate::View;
+use super::{Gms, Role};
+use crate::{Cx, Uuid, View};
 use alloc::vec::Vec;
 
 /// Whether this is the view of the successor of the coordinator that made `ours`: whoever is first

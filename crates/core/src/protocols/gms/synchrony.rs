@@ -2,24 +2,14 @@
 //! the messages; here it is decided which changes are synchronous, and where a view begins: joiners
 //! start clean.
 
-use crate::FlushEvent;
 use super::Gms;
 use super::member::Windows;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::Evidence;
-use crate::Message;
-use crate::Query;
-use crate::Suspicion;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::SeqnoPair;
+use crate::wire::{Flags, SeqnoPair};
+use crate::{
+    AppEvent, Cx, Digest, Dir, Evidence, FlushEvent, Message, Query, Suspicion, Trace, Uuid, View,
+    ViewId,
+};
 use alloc::vec::Vec;
 
 /// Whether all members of `view` want it.
@@ -61,7 +51,7 @@ impl Gms {
         if !capabilities::synchronizes(cx.local()) {
             return None;
         }
-        let Some(own) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
+        let own = cx.ask_below(|reply| Query::Digest(reply))?;
         let given = match windows {
             Windows::Set(digest) => return Some(digest.clone()),
             Windows::Merge(digest) => Some(digest),

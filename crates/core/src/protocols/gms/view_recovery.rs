@@ -3,12 +3,8 @@
 //! multicast and got lost, nothing is missing by number; but whoever has the view shows it soon, and
 //! then the view is asked for.
 
-use super::CURIOUS;
-use super::Gms;
-use super::Role;
-use super::payload;
-use crate::Cx;
-use crate::Uuid;
+use super::{CURIOUS, Gms, Role, payload};
+use crate::{Cx, Uuid};
 use core::time::Duration;
 
 /// A view that is being announced shows up by other ways at the same time: so long it is given.

@@ -2,10 +2,7 @@
 //! announces its view to them every few seconds. A network that breaks is often whole again soon, and
 //! the regular announcements are up to three quarters of a minute apart.
 
-use crate::Cx;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use crate::{Cx, Time, Uuid, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -70,8 +67,7 @@ impl LostMemberProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
 
     #[test]
     fn who_is_missing_in_a_view_is_looked_for_until_it_is_back_or_the_time_is_over() {

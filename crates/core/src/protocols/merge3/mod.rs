@@ -15,45 +15,17 @@ mod lost_member_probe;
 #[cfg(test)]
 mod tests;
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
 use self::lost_member_probe::LostMemberProbe;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Flow;
-use crate::Message;
-use crate::MessageRun;
-use crate::Purpose;
-use crate::RunFlow;
-use crate::Time;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::attributes;
 use crate::stack::event::Found;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::types::batch::Marks;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::Writer;
 use crate::wire::header::Merge3Header;
-use crate::wire::{self};
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::{Address, Body, Decode, Encode, Header, Hints, ProtId, Reader, Writer};
+use crate::{
+    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Flow, MembershipEvent, Message, MessageRun,
+    Purpose, RunFlow, Time, TimerKey, Uuid, View, ViewId, attributes, wire,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -167,7 +139,10 @@ impl Merge3 {
             m.hints |= Hints::DONT_LOOPBACK;
             cx.send_down(m);
         } else {
-            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None });
+            cx.raise(
+                Dir::Down,
+                DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None },
+            );
         }
     }
 
@@ -465,12 +440,17 @@ impl Protocol for Merge3 {
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
             (Dir::Down, Event::Membership(MembershipEvent::View(v))) => self.view_installed(v, cx),
-            (Dir::Down, Event::Membership(MembershipEvent::Leaves(member))) => self.recall.leaves(*member),
+            (Dir::Down, Event::Membership(MembershipEvent::Leaves(member))) => {
+                self.recall.leaves(*member)
+            }
             (Dir::Down, Event::Membership(MembershipEvent::AnnounceView)) => {
                 self.announce(cx);
                 return Flow::Stop;
             }
-            (Dir::Up, Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Merge, members })) => {
+            (
+                Dir::Up,
+                Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Merge, members }),
+            ) => {
                 self.announce_to(members, cx);
                 return Flow::Stop;
             }

@@ -1,11 +1,8 @@
 //! One member with MERGE3, and what it says.
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
+use crate::testing::solo::{Solo, id, view};
+use crate::{DiscoveryEvent, MembershipEvent};
 use alloc::boxed::Box;
 
 /// Member 1, coordinator of view 5 with member 2.
@@ -39,7 +36,10 @@ fn kinds(sent: &[wire::Message]) -> Vec<&'static str> {
 
 fn merges(s: &Solo) -> usize {
     let above = s.above.lock().unwrap();
-    above.iter().filter(|(_, e)| matches!(e, Event::Membership(MembershipEvent::MergeViews { .. }))).count()
+    above
+        .iter()
+        .filter(|(_, e)| matches!(e, Event::Membership(MembershipEvent::MergeViews { .. })))
+        .count()
 }
 
 #[test]

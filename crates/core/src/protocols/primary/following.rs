@@ -5,16 +5,9 @@
 //! were still in this view. So the trust counts from the answer.
 
 use super::Primary;
-use super::payload::Answer;
-use super::payload::Beat;
-use super::payload::PrimaryPayload;
-use super::payload::Said;
-use super::payload::Stage;
+use super::payload::{Answer, Beat, PrimaryPayload, Said, Stage};
 use super::record::Epoch;
-use crate::Cx;
-use crate::Time;
-use crate::Uuid;
-use crate::ViewId;
+use crate::{Cx, Time, Uuid, ViewId};
 use alloc::collections::VecDeque;
 
 /// Rounds that are remembered.

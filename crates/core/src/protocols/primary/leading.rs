@@ -5,24 +5,11 @@
 //! One message does all of it, the beat, and its answer: both are repeated for ever, so neither needs
 //! to be reliable.
 
-use super::BEAT;
-use super::Primary;
-use super::payload::Answer;
-use super::payload::Beat;
-use super::payload::PrimaryPayload;
-use super::payload::Said;
-use super::payload::Stage;
-use super::record::Epoch;
-use super::record::Past;
-use super::record::Record;
-use super::record::staying;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Time;
-use crate::Uuid;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use super::payload::{Answer, Beat, PrimaryPayload, Said, Stage};
+use super::record::{Epoch, Past, Record, staying};
+use super::{BEAT, Primary};
+use crate::{AppEvent, Cx, Time, Uuid};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -26,42 +26,20 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
-use crate::MembershipEvent;
 use self::following::Following;
-use self::leading::Leading;
-use self::leading::whole_millis;
-use self::payload::PrimaryPayload;
-use self::payload::Said;
-use self::payload::Stage;
-use self::record::Epoch;
-use self::record::Record;
-pub use self::rules::Minority;
+use self::leading::{Leading, whole_millis};
+use self::payload::{PrimaryPayload, Said, Stage};
+use self::record::{Epoch, Record};
 pub use self::rules::PrimaryPolicy;
 use self::rules::Rules;
-use crate::Replied;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::GroupChange;
-use crate::Interests;
-use crate::PrimaryClaim;
-use crate::PrimaryStatus;
-use crate::Protocol;
-use crate::Query;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
+use crate::types::group::Minority;
 use crate::wire::ProtId;
+use crate::{
+    AppEvent, Batch, Cx, Dir, DropReason, Event, Facility, Flow, Group, GroupChange, Interests,
+    MembershipEvent, PrimaryClaim, PrimaryStatus, Protocol, Query, Replied, Spec, Time, TimerKey,
+    Trace, Uuid, View,
+};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -331,7 +309,9 @@ impl Protocol for Primary {
             (Dir::Down, Event::Membership(MembershipEvent::Connect)) => self.resigned = false,
             (Dir::Down, Event::Membership(MembershipEvent::Disconnect)) => self.resign(cx),
             // It has resigned before it asked to leave.
-            (Dir::Up, Event::Membership(MembershipEvent::Leaves(member))) => self.note_resignation(*member),
+            (Dir::Up, Event::Membership(MembershipEvent::Leaves(member))) => {
+                self.note_resignation(*member)
+            }
             _ => {}
         }
         Flow::Pass
@@ -350,9 +330,7 @@ impl Protocol for Primary {
     fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
         match query {
             Query::PrimaryAwaits(reply) => reply.send(self.awaited()),
-            Query::Resigned(reply) => {
-                reply.send(self.record.resigned.iter().copied().collect())
-            }
+            Query::Resigned(reply) => reply.send(self.record.resigned.iter().copied().collect()),
             _ => None,
         }
     }

@@ -1,28 +1,14 @@
 //! What members tell each other about primary views. The payload is ours and travels between members
 //! whose identity says that they understand it, unnumbered, under RSVP's REQ_ONLY header, which nobody
-//! else sends with a payload (docs/wire-extensions.md).
+//! else sends with a payload (docs/reference/wire-extensions.md).
 
-use super::record::Epoch;
-use super::record::Past;
-use super::record::Record;
-use super::rules::PrimaryPolicy;
-use super::rules::Rules;
-use crate::Message;
-use crate::Uuid;
-use crate::ViewId;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::Writer;
-use crate::wire::header::RsvpHeader;
-use crate::wire::header::RsvpKind;
-use crate::wire::{self};
+use super::record::{Epoch, Past, Record};
+use super::rules::{PrimaryPolicy, Rules};
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer,
+};
+use crate::{Message, Uuid, ViewId, wire};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -337,7 +323,7 @@ mod tests {
         }
     }
 
-    /// The vectors of docs/wire-extensions.md.
+    /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn the_bytes_are_those_of_the_document() {
         let view = ViewId { id: 7, creator: Uuid::new(1, 2) };

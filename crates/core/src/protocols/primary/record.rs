@@ -1,10 +1,8 @@
 //! What a member knows of primary views, and what the members of a view know together.
 
 use super::rules::Rules;
-use crate::Uuid;
-use crate::ViewId;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{Uuid, ViewId};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;

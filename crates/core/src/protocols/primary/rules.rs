@@ -6,8 +6,7 @@
 use crate::Uuid;
 use crate::types::attributes::AttrValue;
 use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 /// Which part of a split group goes on as the primary one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,38 +36,6 @@ impl AttrValue for PrimaryPolicy {
             PrimaryPolicy::KeepMajority => "keep_majority",
             PrimaryPolicy::StaticQuorum => "static_quorum",
             PrimaryPolicy::KeepOldest => "keep_oldest",
-        }
-        .to_string()
-    }
-}
-
-/// What a member does that is not in the primary part.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Minority {
-    /// It says so; the application decides.
-    #[default]
-    Report,
-    /// It says so, and refuses to send. While it does not know, sends wait.
-    Refuse,
-    /// It leaves the group. Until it knows of a primary view, it stays and refuses to send.
-    Leave,
-}
-
-impl AttrValue for Minority {
-    const KIND: &'static str = "report, refuse or leave";
-    fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "report" => Some(Minority::Report),
-            "refuse" => Some(Minority::Refuse),
-            "leave" => Some(Minority::Leave),
-            _ => None,
-        }
-    }
-    fn show(&self) -> String {
-        match self {
-            Minority::Report => "report",
-            Minority::Refuse => "refuse",
-            Minority::Leave => "leave",
         }
         .to_string()
     }

@@ -1,24 +1,12 @@
 //! Groups of members on a network that loses what the test wants lost. Views are installed by hand,
 //! so that they can come in any order, and to some members never.
 
-use crate::MembershipEvent;
-use super::Minority;
-use super::Primary;
-use super::PrimaryConfig;
-use super::PrimaryPolicy;
-use crate::AppEvent;
-use crate::Event;
-use crate::PrimaryStatus;
-use crate::Rng;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::testing::solo::Solo;
-use crate::testing::solo::pass_time;
+use super::{Minority, Primary, PrimaryConfig, PrimaryPolicy};
+use crate::testing::solo::{Solo, pass_time};
 use crate::types::capabilities;
+use crate::{AppEvent, Event, MembershipEvent, PrimaryStatus, Rng, Time, Uuid, View};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -97,9 +85,7 @@ impl Members {
     }
 }
 
-use PrimaryStatus::No;
-use PrimaryStatus::Unknown;
-use PrimaryStatus::Yes;
+use PrimaryStatus::{No, Unknown, Yes};
 
 #[test]
 fn a_view_of_enough_founders_becomes_the_primary_one() {

@@ -5,27 +5,14 @@
 //! these; the application hears after one second who it is waiting for. Unlike flow control this
 //! makes no difference between regular and out-of-band messages, because both need a number.
 
-use crate::FlowEvent;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::Flow;
-use crate::Message;
-use crate::OpId;
-use crate::Pool;
-use crate::SendRefusal;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::Withdrawal;
-use crate::protocols::flow::RefusedWhole;
-use crate::protocols::flow::fragment_of;
-use crate::stack::query::Outstanding;
-use crate::stack::query::SendCapacity;
+use crate::protocols::flow::{RefusedWhole, fragment_of};
+use crate::stack::query::{Outstanding, SendCapacity};
 use crate::wire::Hints;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::{
+    AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Pool, SendRefusal, Time, TimerKey, Trace,
+    Uuid, Withdrawal,
+};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 

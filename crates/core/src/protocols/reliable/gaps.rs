@@ -7,9 +7,8 @@
 //! grows to three times the longest of those seen lately (JGroups, which has no early request, waits for
 //! one or two whole rounds: JGRP-1539).
 
-use crate::Duration;
-use crate::Time;
 use crate::wire::SeqnoList;
+use crate::{Duration, Time};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 

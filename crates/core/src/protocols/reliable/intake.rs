@@ -8,14 +8,8 @@
 //! and made up for before anything else is.
 
 use super::window::Window;
-use crate::Batch;
-use crate::Consumed;
-use crate::Message;
-use crate::Pool;
-use crate::Receipt;
-use crate::wire::Flags;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::wire::{Flags, Hints, ProtId};
+use crate::{Batch, Consumed, Message, Pool, Receipt};
 
 /// How much a window takes, and when a receiver speaks up.
 #[derive(Clone, Copy, Debug)]
@@ -198,8 +192,9 @@ pub(super) fn is_control(m: &Message) -> bool {
 mod tests {
     use super::*;
     use crate::testing::solo::id;
-    use crate::wire::Body;
-    use crate::wire::{self};
+    use crate::wire::{
+        Body, {self},
+    };
 
     const POOL: Option<Pool> = Some(Pool::Multicast);
 

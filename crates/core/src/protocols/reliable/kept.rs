@@ -4,14 +4,9 @@
 //! cost in memory, in caches, and in time.
 
 use crate::types::message_run::message_of;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::wire;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
 use alloc::boxed::Box;
 use bytes::Bytes;
 

@@ -13,32 +13,12 @@ mod unfinished;
 mod unicast;
 mod window;
 
-pub use multicast::MulticastSettings;
-pub use multicast::Nakack2Config;
-pub use multicast::Nakack4Config;
-pub use multicast::ReliableMulticast;
-pub use unicast::ReliableUnicast;
-pub use unicast::Unicast3Config;
-pub use unicast::Unicast4Config;
-pub use unicast::UnicastSettings;
+pub use multicast::{MulticastSettings, Nakack2Config, Nakack4Config, ReliableMulticast};
+pub use unicast::{ReliableUnicast, Unicast3Config, Unicast4Config, UnicastSettings};
 
-use crate::wire::Header;
+use crate::types::message::{NUMBERING, multicast_number};
+use crate::wire;
 use crate::wire::ProtId;
-use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
-
-/// The protocols that number multicasts.
-const NUMBERING: [ProtId; 2] = [ProtId::NAKACK2, ProtId::NAKACK4];
-
-/// The number that its sender gave a multicast; of one that was put together from fragments, that of
-/// the fragment which completed it. None if it was sent without.
-#[must_use]
-pub fn multicast_number(m: &wire::Message) -> Option<i64> {
-    NUMBERING.iter().find_map(|id| match m.headers.get(*id)? {
-        Header::NakAck(NakAckHeader::Msg(n)) => Some(*n),
-        _ => None,
-    })
-}
 
 /// The number that its sender gave a message, to all or to one.
 pub(crate) fn sequence_number(m: &wire::Message) -> Option<i64> {
@@ -62,8 +42,7 @@ pub(crate) fn take_number(whole: &mut wire::Message, from: &wire::Message) {
     }
 }
 
-pub(crate) use window::LEAST_COST;
-pub(crate) use window::cost as memory_cost;
+pub(crate) use window::{LEAST_COST, cost as memory_cost};
 
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,10 @@
 //! Small payloads that stay in a window are copied out of the receive buffer they came in: a few
 //! bytes would keep all of it alive. Copies share chunks, so that one costs no allocation of its own.
 
-use super::kept::Kept;
-use super::kept::Pattern;
-use crate::wire::Body;
-use crate::wire::ProtId;
-use crate::wire::{self};
-use bytes::Bytes;
-use bytes::BytesMut;
+use super::kept::{Kept, Pattern};
+use crate::wire;
+use crate::wire::{Body, ProtId};
+use bytes::{Bytes, BytesMut};
 
 /// Payloads up to this length are copied; larger ones are a fair share of their buffer.
 const SMALL: usize = 1024;

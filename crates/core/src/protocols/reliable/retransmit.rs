@@ -3,25 +3,11 @@
 //! The early timer follows the gap that is due first; the tick runs once per interval while
 //! there is anything to do, and not at all in a quiet group.
 
-use super::gaps::Gaps;
-use super::gaps::RequestLimits;
-use super::gaps::{self};
-use crate::Cx;
-use crate::Duration;
-use crate::Message;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
+use super::gaps;
+use super::gaps::{Gaps, RequestLimits};
 use crate::stack::query::WindowKind;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Object;
-use crate::wire::ProtId;
-use crate::wire::SeqnoList;
-use crate::wire::{self};
+use crate::wire::{Address, Body, Flags, Header, Object, ProtId, SeqnoList};
+use crate::{Cx, Duration, Message, Time, TimerKey, Trace, Uuid, wire};
 use alloc::vec::Vec;
 
 /// Early requests are due.

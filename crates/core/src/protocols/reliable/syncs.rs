@@ -2,15 +2,10 @@
 //! message is in a window as a whole, and which numbers our own ones have. A message that was cut
 //! counts when all of its fragments do; only the first of them names the id.
 
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::header::FragHeader;
-use crate::wire::header::RsvpKind;
-use crate::wire::header::UnicastHeader;
-use crate::wire::{self};
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire;
+use crate::wire::header::{FragHeader, RsvpKind, UnicastHeader};
+use crate::wire::{Flags, Header, ProtId};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// Cut messages of one sender that are here in part; beyond it the oldest is forgotten, and is

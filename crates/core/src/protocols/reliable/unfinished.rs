@@ -5,16 +5,10 @@
 //! they excluded the sender. The reliable layers therefore keep a message's fragments until its last
 //! one has a sequence number, and after a merge send them again ahead of the rest.
 
-use crate::Cx;
-use crate::Message;
-use crate::Uuid;
-use crate::View;
 use crate::protocols::sequencer::ordered_fragment;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::FragHeader;
-use crate::wire::{self};
+use crate::wire::{Flags, Header, ProtId};
+use crate::{Cx, Message, Uuid, View, wire};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -6,35 +6,17 @@
 //! consumed ([`inbox`](super::inbox)), and everything before it. If that takes long, the sender is told
 //! that the message is here, so that it does not repeat it.
 
-use super::HOLDING;
-use super::ID_MASK;
-use super::Rsvp;
 use super::coverage::Coverage;
 use super::flush_payload::FlushPayload;
-use super::inbox::Inboxes;
-use super::inbox::Source;
-use super::level_of;
-use super::with_level;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Disposition;
-use crate::Message;
-use crate::Pool;
-use crate::RsvpTag;
-use crate::SyncLevel;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use super::inbox::{Inboxes, Source};
+use super::{HOLDING, ID_MASK, Rsvp, level_of, with_level};
 use crate::types::batch::Marks;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::header::RsvpHeader;
-use crate::wire::header::RsvpKind;
-use crate::wire::{self};
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Disposition, Message, Pool, RsvpTag, SyncLevel, Time, Uuid, View, wire,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -3,24 +3,17 @@
 //! Without total order they are those with a lower sequence number. With it a sender has two
 //! streams of multicasts: its own (`OOB`, `NO_TOTAL_ORDER`) and its part of the sequencer's. A sender
 //! that uses both puts its position in the other stream into each synchronous multicast
-//! (docs/wire-extensions.md).
+//! (docs/reference/wire-extensions.md).
 
 use super::flush_payload::Positions;
 use super::inbox::Source;
-use crate::Cx;
-use crate::Message;
-use crate::Query;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::reliable::connection_id;
-use crate::protocols::reliable::sequence_number;
+use crate::protocols::reliable::{connection_id, sequence_number};
 use crate::stack::query::StreamPosition;
 use crate::stack::queued::Path;
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::Sequencer2Header;
+use crate::wire::{Flags, Header, ProtId};
+use crate::{Cx, Message, Query, Uuid, View};
 
 /// Header type: the sequence number of the sender's last own multicast.
 const OWN_POSITION: u8 = 8;
@@ -217,7 +210,10 @@ impl Streams {
         // Gaps in a replaced connection are never filled. A sender abandons a connection with
         // unacknowledged messages only when it excludes the receiver, which also ends its waits.
         let is_replaced = |conn_id| {
-                        cx.ask_below(|reply| Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id }, reply)).unwrap_or(false)
+            cx.ask_below(|reply| {
+                Query::InterruptedAfter(StreamPosition::Unicast { of: source.0, conn_id }, reply)
+            })
+            .unwrap_or(false)
         };
         let own = |n| is_delivered(source, n, cx) || coverage.connection.is_some_and(is_replaced);
         coverage.own.is_none_or(own) && coverage.ordered.is_none_or(ordered)
@@ -229,7 +225,7 @@ mod tests {
     use super::*;
     use crate::wire::Encode;
 
-    /// The vectors of docs/wire-extensions.md.
+    /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn the_headers_match_the_documented_bytes() {
         let bytes = |kind| Sequencer2Header { kind, seqno: 5, count: 3 }.to_bytes();

@@ -11,33 +11,18 @@
 //! A JGroups member cannot be asked. Of its messages those are covered that some member of this
 //! toolkit had received when it was asked, and it counts as done when STABLE says so.
 
-use crate::StabilityEvent;
 use super::Rsvp;
 use super::coverage::is_delivered;
-use super::flush_payload::FlushPayload;
-use super::flush_payload::Positions;
-use super::flush_payload::Status;
-use super::flush_payload::Step;
+use super::flush_payload::{FlushPayload, Positions, Status, Step};
 use super::inbox::Source;
 use super::reports::Reporter;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::Disposition;
-use crate::Duration;
-use crate::OpId;
-use crate::Query;
-use crate::SendToken;
-use crate::Time;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
-use crate::stack::app::Backlog;
-use crate::stack::app::SyncEnd;
-use crate::stack::app::SyncOutcome;
-use crate::stack::queued::Filter;
-use crate::stack::queued::Paths;
+use crate::stack::app::{Backlog, SyncEnd, SyncOutcome};
+use crate::stack::queued::{Filter, Paths};
 use crate::types::capabilities;
+use crate::{
+    Cx, Digest, Dir, Disposition, Duration, OpId, Query, SendToken, StabilityEvent, Time, TimerKey,
+    Uuid, View,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -238,10 +223,7 @@ impl Rsvp {
     /// asked.
     fn what_was_sent(cx: &Cx<'_>) -> Vec<(Uuid, i64)> {
         let Some(digest) = cx.ask_below(|reply| Query::Digest(reply)) else { return Vec::new() };
-        let sequencer = match cx.ask_below(|reply| Query::Sequencer(reply)) {
-            Some(sequencer) => sequencer,
-            _ => None,
-        };
+        let sequencer = cx.ask_below(|reply| Query::Sequencer(reply)).unwrap_or_default();
         let told = |(m, _): &(Uuid, _)| {
             *m == cx.local() || Some(*m) == sequencer || !capabilities::flushes(*m)
         };

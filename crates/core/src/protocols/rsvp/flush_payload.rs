@@ -1,28 +1,18 @@
 //! What members tell each other for a flush or a probe. The payload is ours and travels between tagged
 //! members only, under RSVP's own REQ_ONLY header, which nobody else sends with a payload
-//! (docs/wire-extensions.md).
+//! (docs/reference/wire-extensions.md).
 
-use crate::Message;
-use crate::Uuid;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::Writer;
-use crate::wire::header::RsvpHeader;
-use crate::wire::header::RsvpKind;
-use crate::wire::{self};
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader, Writer,
+};
+use crate::{Message, Uuid, wire};
 use alloc::vec::Vec;
 
 /// The layout, and what follows it.
 const VERSION: u8 = 1;
 /// An identity and a number.
-const ADMISSION: usize = 16 + 8;
+const ENTRY_LEN: usize = 16 + 8;
 
 /// One step of a flush, or of a [probe](super::probes).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +121,7 @@ impl Decode for FlushPayload {
         let kind = r.u8("step")?;
         let number = r.i64("flush")? as u64;
         let count = usize::from(r.u16("entries")?);
-        if count > r.remaining() / ADMISSION {
+        if count > r.remaining() / ENTRY_LEN {
             return Err(r.error("entries", DecodeErrorKind::BadValue));
         }
         let mut list = Vec::with_capacity(count);
@@ -160,7 +150,7 @@ impl Decode for FlushPayload {
 mod tests {
     use super::*;
 
-    /// The vectors of docs/wire-extensions.md.
+    /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn the_bytes_are_those_of_the_document() {
         let ask = FlushPayload { number: 5, step: Step::Ask };

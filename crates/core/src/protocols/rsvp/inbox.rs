@@ -7,16 +7,10 @@
 //! overtakes others (out of band) ends its stretch as well, and what comes later with a lower number
 //! is counted there.
 
-use super::coverage::Coverage;
-use super::coverage::Streams;
-use crate::Consumed;
-use crate::Disposition;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
+use super::coverage::{Coverage, Streams};
 use crate::wire::Flags;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::{Consumed, Disposition, Message, Time, Uuid};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// A sender, and whether it sent to all or to this member: each has numbers of its own.
@@ -300,11 +294,10 @@ impl Inboxes {
 mod tests {
     use super::*;
     use crate::RsvpTag;
-    use crate::wire::Body;
-    use crate::wire::Header;
-    use crate::wire::ProtId;
     use crate::wire::header::NakAckHeader;
-    use crate::wire::{self};
+    use crate::wire::{
+        Body, Header, ProtId, {self},
+    };
 
     const ALL: Source = (Uuid::new(1, 1), true);
 

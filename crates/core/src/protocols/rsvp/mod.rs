@@ -20,45 +20,21 @@ mod reports;
 mod tests;
 mod waiting;
 
-use crate::AckEvent;
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::Spec;
-use crate::SyncLevel;
-use crate::TimerKey;
-use crate::Traffic;
-use crate::Uuid;
 use crate::stack::app::SyncEnd;
 use crate::stack::query::SendCapacity;
 use crate::wire::ProtId;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{
+    AckEvent, Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests,
+    MembershipEvent, Message, MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec,
+    StabilityEvent, SyncLevel, TimerKey, Traffic, Uuid,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use answering::Answering;
 use core::time::Duration;
 use coverage::Streams;
-use flush::FLUSH;
-use flush::Flushes;
-use waiting::Counters;
-use waiting::PendingSync;
-use waiting::Unadmitted;
+use flush::{FLUSH, Flushes};
+use waiting::{Counters, PendingSync, Unadmitted};
 
 crate::attributes! {
     /// Synchronous sends (`RSVP`).
@@ -214,7 +190,9 @@ impl Protocol for Rsvp {
                 self.install(view, cx);
                 self.flush_in(view, cx);
             }
-            (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => self.flush_stable(stable, cx),
+            (Dir::Up, Event::Stability(StabilityEvent::StableEverywhere(stable))) => {
+                self.flush_stable(stable, cx)
+            }
             (Dir::Down, Event::Ack(AckEvent::Flush { op, until })) => {
                 self.flush(*op, *until, cx);
                 return Flow::Stop;
@@ -231,7 +209,9 @@ impl Protocol for Rsvp {
                 }
                 return Flow::Stop;
             }
-            (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => self.arrived(*from, *id, cx),
+            (Dir::Up, Event::Ack(AckEvent::SyncArrived { from, id })) => {
+                self.arrived(*from, *id, cx)
+            }
             (Dir::Up, Event::Ack(AckEvent::SyncCovered { id, by })) => self.covered(*id, *by, cx),
             // The calls of the application are withdrawn one by one after this event.
             (Dir::Down, Event::Membership(MembershipEvent::Closing)) => self.close_flushes(cx),

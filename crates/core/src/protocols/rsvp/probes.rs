@@ -2,22 +2,14 @@
 //!
 //! When the sequencer is replaced, members can disagree on the end of its stream. A member can also
 //! skip messages at a merge that their sender never installs. In both cases the member stays in the
-//! sender's view and never answers, so the sender probes it (docs/wire-extensions.md).
+//! sender's view and never answers, so the sender probes it (docs/reference/wire-extensions.md).
 
-use super::ID_MASK;
-use super::MAX_OUTSTANDING;
-use super::Rsvp;
 use super::coverage::Coverage;
-use super::flush_payload::FlushPayload;
-use super::flush_payload::Positions;
-use super::flush_payload::Step;
-use crate::Cx;
-use crate::Message;
-use crate::Uuid;
-use crate::stack::queued::Filter;
-use crate::stack::queued::Path;
-use crate::stack::queued::Paths;
+use super::flush_payload::{FlushPayload, Positions, Step};
+use super::{ID_MASK, MAX_OUTSTANDING, Rsvp};
+use crate::stack::queued::{Filter, Path, Paths};
 use crate::types::capabilities;
+use crate::{Cx, Message, Uuid};
 
 /// A synchronous multicast, as far as probes need to know it.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,7 @@
 //! A future can be dropped after its outcome is ready. Each failure is reported only once, so the
 //! failures of such an outcome go into the next one.
 
-use crate::OpId;
-use crate::Uuid;
+use crate::{OpId, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 

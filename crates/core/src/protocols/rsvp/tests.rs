@@ -1,25 +1,13 @@
 //! How synchronous sends end.
 
-use crate::AckEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::OpId;
-use crate::View;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::stack::app;
-use crate::testing::cluster::Cluster;
-use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::header::RsvpHeader;
-use crate::wire::header::RsvpKind;
-use crate::wire::{self};
+use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::testing::cluster::{Cluster, tagged};
+use crate::testing::solo::{Solo, id, view};
+use crate::types::send;
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{Address, Body, Flags, Header};
+use crate::{AckEvent, MembershipEvent, MessageBatch, OpId, View, wire};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,11 +18,11 @@ fn cluster(n: u64) -> Cluster {
     Cluster::new(n, &MfcConfig::default(), &UfcConfig::default(), 60_000)
 }
 
-fn sync(level: SyncLevel) -> app::AckOptions {
-    app::AckOptions { level, timeout: Some(10 * SECOND), to: None }
+fn sync(level: SyncLevel) -> send::AckOptions {
+    send::AckOptions { level, timeout: Some(10 * SECOND), to: None }
 }
 
-fn send(c: &mut Cluster, m: wire::Message, s: app::AckOptions) -> OpId {
+fn send(c: &mut Cluster, m: wire::Message, s: send::AckOptions) -> OpId {
     c.send_how(0, m, |send| send.sync = Some(s))
 }
 
@@ -80,7 +68,7 @@ fn a_sender_that_names_itself_waits_for_its_own_consumption() {
     let mut c = cluster(2);
     c.consuming[0] = false;
     let me = c.id(0);
-    let s = app::AckOptions { to: Some([me].into()), ..sync(SyncLevel::OnDeliver) };
+    let s = send::AckOptions { to: Some([me].into()), ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.step();
     assert_eq!(c.result(0, op), None);
@@ -93,7 +81,7 @@ fn a_sender_that_names_itself_waits_for_its_own_consumption() {
 fn the_timeout_names_who_is_missing() {
     let mut c = cluster(3);
     c.consuming[2] = false;
-    let short = app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
+    let short = send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
     let short = send(&mut c, cast(), short);
     let long = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.run(SECOND);
@@ -106,7 +94,7 @@ fn the_timeout_names_who_is_missing() {
 fn without_timeout_the_wait_outlasts_a_frozen_member() {
     let mut c = cluster(2);
     c.consuming[1] = false;
-    let s = app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.run(100 * SECOND);
     assert_eq!(c.result(0, op), None);
@@ -120,7 +108,7 @@ fn repeated(lost: bool) -> Vec<Uuid> {
     let mut c = cluster(3);
     c.consuming[2] = false;
     c.lose = Box::new(move |_, to, m| lost && to == tagged(3) && m.has(Flags::RSVP));
-    let s = app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, cast(), s);
     c.run(10 * SECOND);
     assert_eq!(c.result(0, op), None);
@@ -185,7 +173,7 @@ fn a_unicast_waits_for_its_receiver_and_a_subset_for_its_members() {
     let (b, d) = (c.id(1), c.id(3));
     let m = wire::Message::unicast(b, Body::bytes(&b"one"[..]));
     let one = send(&mut c, m, sync(SyncLevel::OnDeliver));
-    let s = app::AckOptions { to: Some([b, d].into()), ..sync(SyncLevel::OnDeliver) };
+    let s = send::AckOptions { to: Some([b, d].into()), ..sync(SyncLevel::OnDeliver) };
     let two = send(&mut c, cast(), s);
     c.step();
     assert_eq!(c.outcome(0, one).map(|o| o.acknowledged.clone()), Some([b].into()));
@@ -203,7 +191,7 @@ fn a_send_that_was_never_admitted_is_reported_as_not_sent() {
     c.consuming[1] = false;
     c.unicast(0, 1, 1000, 1);
     let b = c.id(1);
-    let s = app::AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnDeliver) };
+    let s = send::AckOptions { timeout: Some(SECOND), ..sync(SyncLevel::OnDeliver) };
     let op = send(&mut c, wire::Message::unicast(b, Body::bytes(&b"x"[..])), s);
     c.run(2 * SECOND);
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::NotSent { by: [b].into() }));
@@ -220,7 +208,7 @@ fn attempt_at_two() -> (Cluster, OpId) {
     let to = Some([c.id(1), c.id(2)].into());
     let op = c.send_how(0, wire::Message::multicast(Body::bytes([7].repeat(500))), |send| {
         send.try_only = true;
-        send.sync = Some(app::AckOptions { timeout: None, to, ..sync(SyncLevel::OnDeliver) });
+        send.sync = Some(send::AckOptions { timeout: None, to, ..sync(SyncLevel::OnDeliver) });
     });
     c.step();
     (c, op)
@@ -267,7 +255,7 @@ fn a_foreign_id_is_echoed_whole() {
     s.arrive(2, m);
     assert!(s.sent().is_empty(), "Java's default is at delivery");
     for ev in s.told() {
-        if let crate::AppEvent::Deliver(d) = ev {
+        if let crate::AppEvent::Deliver(MessageBatch::List(d)) = ev {
             s.stack.submit(s.now, crate::Command::Consumed(d.consumed()));
         }
     }
@@ -308,7 +296,7 @@ fn an_acknowledgement_of_another_id_or_stranger_completes_nothing() {
 fn at_most_half_of_the_ids_are_outstanding_and_further_sends_wait() {
     let mut c = cluster(2);
     c.lose = Box::new(|_, _, m| m.has(Flags::RSVP) && m.headers.get(ProtId::RSVP).is_some());
-    let s = || app::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
+    let s = || send::AckOptions { timeout: None, ..sync(SyncLevel::OnDeliver) };
     for _ in 0..MAX_OUTSTANDING {
         send(&mut c, wire::Message::multicast(Body::Empty).with_flags(Flags::NO_FC), s());
     }
@@ -329,7 +317,7 @@ fn a_late_acknowledgement_does_not_complete_a_send_that_could_reuse_its_id() {
     for cancel in [false, true] {
         let mut c = cluster(2);
         c.consuming[1] = false;
-        let short = app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
+        let short = send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) };
         let first = send(&mut c, cast(), short);
         c.step();
         if cancel {
@@ -379,7 +367,7 @@ fn a_failure_that_comes_after_the_timeout_is_reported_by_the_next_send() {
     send(
         &mut c,
         cast(),
-        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+        send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.run(SECOND);
     consume_as(&mut c, 1, crate::Disposition::Failed);
@@ -417,7 +405,7 @@ fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its
     send(
         &mut c,
         cast(),
-        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+        send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
     c.run(SECOND);
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0, "it may have no RSVP");
@@ -435,17 +423,22 @@ fn the_first_answer_of_a_jgroups_member_does_not_complete_a_send_that_reused_its
     assert_eq!(c.outcome(0, second).map(|o| o.acknowledged.len()), Some(2));
 }
 
-#[test]
-fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
+/// The peer misses a message whose send has timed out or was cancelled. Returns the number of members
+/// that acknowledge the next send.
+fn acknowledgements_after_a_missed_message(cancel: bool) -> Option<usize> {
     let ids = [1, 2]
         .map(|n| crate::types::capabilities::tagged(n << 32, n, crate::types::capabilities::FLUSH));
     let mut c = Cluster::of(ids.into(), &MfcConfig::default(), &UfcConfig::default(), 60_000);
     c.lose = Box::new(move |_, to, m| to == ids[1] && m.has(Flags::RSVP));
-    send(
+    let first = send(
         &mut c,
         cast(),
-        app::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
+        send::AckOptions { timeout: Some(SECOND / 5), ..sync(SyncLevel::OnDeliver) },
     );
+    c.step();
+    if cancel {
+        c.command(0, crate::Command::Cancel(first));
+    }
     c.run(SECOND);
     c.lose = Box::new(|_, _, _| false);
     // The answer to a probe; the serial number of the first message is 0 or 1.
@@ -458,5 +451,15 @@ fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
     assert_eq!(c.gauge(0, "RSVP", "pending_rsvp_requests"), 0);
     let op = send(&mut c, cast(), sync(SyncLevel::OnDeliver));
     c.step();
-    assert_eq!(c.outcome(0, op).map(|o| o.acknowledged.len()), Some(2));
+    c.outcome(0, op).map(|o| o.acknowledged.len())
+}
+
+#[test]
+fn a_message_that_was_reported_as_missing_does_not_fail_a_later_send() {
+    assert_eq!(acknowledgements_after_a_missed_message(false), Some(2));
+}
+
+#[test]
+fn missed_message_of_a_cancelled_send_fails_the_next_send() {
+    assert_eq!(acknowledgements_after_a_missed_message(true), Some(1));
 }

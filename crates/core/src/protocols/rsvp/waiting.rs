@@ -1,43 +1,17 @@
 //! The sender's half: who is waited for, and how the wait ends.
 
-use crate::AckEvent;
-use crate::FlowEvent;
-use super::ID_MASK;
-use super::MAX_OUTSTANDING;
-use super::REMIND;
-use super::Rsvp;
-use super::level_of;
 use super::probes::SyncMulticast;
 use super::reports::Reporter;
-use super::with_level;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::Flow;
-use crate::Message;
-use crate::OpId;
-use crate::Query;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::SyncLevel;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::Withdrawal;
-use crate::stack::app::SyncEnd;
-use crate::stack::app::SyncOutcome;
-use crate::stack::app::SyncRequest;
+use super::{ID_MASK, MAX_OUTSTANDING, REMIND, Rsvp, level_of, with_level};
+use crate::stack::app::{SyncEnd, SyncOutcome};
 use crate::types::capabilities;
-use crate::wire::Address;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::header::RsvpHeader;
-use crate::wire::header::RsvpKind;
+use crate::types::send::SyncRequest;
+use crate::wire::header::{RsvpHeader, RsvpKind};
+use crate::wire::{Address, Flags, Header, Hints, ProtId};
+use crate::{
+    AckEvent, AppEvent, Cx, Dir, Flow, FlowEvent, Message, OpId, Query, SendRefusal, SendToken,
+    SyncLevel, Time, TimerKey, Trace, Uuid, View, ViewId, Withdrawal,
+};
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use core::mem;
@@ -73,6 +47,8 @@ pub(super) struct PendingSync {
     view: Option<ViewId>,
     /// The wait has ended. The entry only reserves the id until the awaited members have answered.
     expired: bool,
+    /// Whether the caller has received an outcome, which lists the awaited members as missing.
+    reported: bool,
 }
 
 /// A synchronous message that flow control has not admitted yet.
@@ -208,6 +184,7 @@ impl Rsvp {
                 unadmitted: copies,
                 admitted: false,
                 expired: false,
+                reported: false,
             },
         );
         if let Some(at) = request.until {
@@ -268,7 +245,7 @@ impl Rsvp {
         oldest.map(|s| s.awaited.clone()).unwrap_or_default()
     }
 
-    /// Handles an answer of `by`; docs/wire-extensions.md lists what its level bits mean.
+    /// Handles an answer of `by`; docs/reference/wire-extensions.md lists what its level bits mean.
     pub(super) fn acknowledged(&mut self, by: Uuid, wire_id: i16, cx: &mut Cx<'_>) {
         let failed = level_of(wire_id).is_none();
         if !capabilities::is_rgroups(by) {
@@ -334,8 +311,7 @@ impl Rsvp {
         let Some(sync) = self.syncs.get_mut(&id).filter(probed) else { return };
         let Some(at) = sync.awaited.iter().position(|m| *m == by) else { return };
         sync.failed.push(sync.awaited.remove(at));
-        // The outcome of an expired send has already listed the member as missing.
-        if sync.token.is_none() && !sync.expired {
+        if sync.token.is_none() && !sync.reported {
             self.unreported_failures.insert(by);
         }
         self.counters.failures_told += 1;
@@ -435,6 +411,7 @@ impl Rsvp {
         }
         let op = sync.op.take();
         if let Some(token) = sync.token.take() {
+            sync.reported = end != SyncEnd::Abandoned;
             if end == SyncEnd::Abandoned {
                 self.unreported_failures.extend(&sync.failed);
             } else if let Some(op) = op {
@@ -567,8 +544,12 @@ fn without_room(to: &[Uuid], msg: &Message, cx: &Cx<'_>) -> Vec<Uuid> {
         _ => msg.length(),
     };
     let oob = msg.has(Flags::OOB);
-    let is_full = |m: &Uuid| match cx.ask_below(|reply| Query::SendCapacity { dest: Some(*m), oob, bytes, reply })
-    {
+    let is_full = |m: &Uuid| match cx.ask_below(|reply| Query::SendCapacity {
+        dest: Some(*m),
+        oob,
+        bytes,
+        reply,
+    }) {
         Some(room) => !room.immediate,
         _ => false,
     };

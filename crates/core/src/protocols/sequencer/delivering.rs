@@ -4,43 +4,20 @@
 //! of somebody else: receipts going up name an account here ([`Accounts`]), and what is consumed of
 //! it is passed on as consumed of the sequencer.
 
-use crate::FlushEvent;
-use crate::MembershipEvent;
-use crate::StateEvent;
 use super::Sequencer;
 use super::fragments::is_partial;
 use super::seen::Seen;
-use super::stale_order::ends_term;
-use super::stale_order::is_void;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Message;
-use crate::Ordered;
-use crate::Pool;
-use crate::Query;
-use crate::Receipt;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::reliable::multicast_number;
+use super::stale_order::{ends_term, is_void};
 use crate::types::capabilities;
-use crate::wire::Address;
-use crate::wire::Decode;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::header::SequencerHeader;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::types::message::multicast_number;
+use crate::wire::header::{SequencerHeader, SequencerKind};
+use crate::wire::{Address, Decode, Header, ProtId, Reader};
+use crate::{
+    AppEvent, Batch, Consumed, Cx, Dir, DropReason, Event, FlushEvent, MembershipEvent, Message,
+    Ordered, Pool, Query, Receipt, StateEvent, Trace, Uuid, View, wire,
+};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -428,7 +405,14 @@ impl Sequencer {
         if cx.is_member(sender) || self.delivering.seen.has(sender, ordered.own) {
             return;
         }
-                if cx.ask_below(|reply| Query::PrecedesRemoval { of: sender, src: ordered.by, seqno: ordered.number, reply }).unwrap_or(false)
+        if cx
+            .ask_below(|reply| Query::PrecedesRemoval {
+                of: sender,
+                src: ordered.by,
+                seqno: ordered.number,
+                reply,
+            })
+            .unwrap_or(false)
             && self.delivering.reported.insert(sender)
         {
             cx.trace(|| Trace::OrderedTailDiscarded { of: sender });

@@ -5,36 +5,15 @@
 //! again with the first of the list. The call of the application is answered when its message
 //! leaves for the first time.
 
-use super::Budget;
-use super::MOST_WAITING;
-use super::MOST_WAITING_BYTES;
-use super::REPEAT;
-use super::REPEAT_AFTER;
-use super::Sequencer;
-use super::Waits;
 use super::fragments::is_partial;
-use crate::Cx;
-use crate::Message;
-use crate::OpId;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Uuid;
-use crate::Withdrawal;
+use super::{Budget, MOST_WAITING, MOST_WAITING_BYTES, REPEAT, REPEAT_AFTER, Sequencer, Waits};
 use crate::protocols::flow::fragment_of;
-use crate::stack::queued::Entry;
-use crate::stack::queued::Path;
+use crate::stack::queued::{Entry, Path};
 use crate::stack::size;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::Wrapped;
-use crate::wire::header::Sequencer2Header;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::wire::header::{Sequencer2Header, SequencerKind};
+use crate::wire::{Body, Encode, Flags, Header, Hints, ProtId, Wrapped};
+use crate::{Cx, Message, OpId, SendRefusal, SendToken, Uuid, Withdrawal, wire};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;

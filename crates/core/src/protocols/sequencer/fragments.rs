@@ -5,12 +5,9 @@
 
 use super::delivering::unwrap;
 use super::stale_order::is_void;
-use crate::Uuid;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::header::FragHeader;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::wire::header::{FragHeader, SequencerKind};
+use crate::wire::{Header, ProtId};
+use crate::{Uuid, wire};
 
 fn header(m: &wire::Message) -> Option<FragHeader> {
     match m.headers.get(ProtId::FRAG2)? {

@@ -29,51 +29,23 @@ mod uniform;
 pub(crate) use fragments::ordered_fragment;
 pub(crate) use stale_order::void_if_relieved;
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Pool;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::Spec;
-use crate::TimerKey;
-use crate::Traffic;
-use crate::Uuid;
-use crate::View;
 use crate::protocols::flow::RefusedWhole;
-use crate::stack::query::Outstanding;
-use crate::stack::query::SendCapacity;
+use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::header::SequencerHeader;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::wire::header::{SequencerHeader, SequencerKind};
+use crate::wire::{Flags, Header, Hints, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Group, Interests, MembershipEvent,
+    Message, MessageRun, Pool, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, TimerKey,
+    Traffic, Uuid, View, wire,
+};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use delivering::Delivering;
-use forwarding::Own;
-use forwarding::Pace;
-use ordering::Forwarded;
-use ordering::Ordering;
-use uniform::ADVANCE;
-use uniform::Uniform;
+use forwarding::{Own, Pace};
+use ordering::{Forwarded, Ordering};
+use uniform::{ADVANCE, Uniform};
 
 crate::attributes! {
     /// Total order of multicasts (`SEQUENCER`).
@@ -330,10 +302,7 @@ fn is_outside(m: &wire::Message) -> bool {
 
 /// What flow control below says; without it there is room for everything.
 fn room_below(dest: Option<Uuid>, bytes: usize, cx: &Cx<'_>) -> Option<SendCapacity> {
-    match cx.ask_below(|reply| Query::SendCapacity { dest, oob: false, bytes, reply }) {
-        Some(room) => Some(room),
-        _ => None,
-    }
+    cx.ask_below(|reply| Query::SendCapacity { dest, oob: false, bytes, reply })
 }
 
 /// What may be sent before flow control is asked again.
@@ -436,7 +405,9 @@ impl Protocol for Sequencer {
                 self.install(view, cx);
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => self.withdraw(*op, *cause, cx),
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, cause })) => {
+                self.withdraw(*op, *cause, cx)
+            }
             _ => {}
         }
         Flow::Pass
@@ -485,7 +456,9 @@ impl Protocol for Sequencer {
             Query::SendCapacity { dest: None, oob: false, reply, .. } if self.view.is_some() => {
                 reply.send(self.room())
             }
-            Query::DeliveredUpTo { of, multicast: true, reply } if self.sequencer() == Some(*of) => {
+            Query::DeliveredUpTo { of, multicast: true, reply }
+                if self.sequencer() == Some(*of) =>
+            {
                 self.uniform.delivered().and_then(|value| reply.send(value))
             }
             Query::Unsent(reply) if self.own.len() > 0 || self.uniform.holds(group.local) => {
@@ -495,7 +468,9 @@ impl Protocol for Sequencer {
                 };
                 reply.send(Outstanding { count: self.own.len() as u64, by })
             }
-            Query::Queued(filter, reply) if filter.dest.is_none() => filter.answer(reply, self.own.queued()),
+            Query::Queued(filter, reply) if filter.dest.is_none() => {
+                filter.answer(reply, self.own.queued())
+            }
             Query::HeldForView(of, reply) if self.delivering.holds(*of, self.sequencer()) => {
                 reply.send(true)
             }

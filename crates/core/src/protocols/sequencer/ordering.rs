@@ -4,37 +4,15 @@
 //! the sequencer, as its sender has a view already that this member will have soon, waits here until
 //! that view is installed, or until it is delivered through another sequencer.
 
-use super::Budget;
-use super::Sequencer;
-use super::Waits;
-use super::forwarding;
-use super::runs;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::Pool;
-use crate::Receipt;
-use crate::Uuid;
-use crate::View;
+use super::{Budget, Sequencer, Waits, forwarding, runs};
 use crate::types::capabilities;
-use crate::types::message_run::MessageRun;
-use crate::types::message_run::Order;
-use crate::wire::Body;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Wrapped;
-use crate::wire::header::SequencerHeader;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
-use alloc::collections::BTreeSet;
-use alloc::collections::VecDeque;
+use crate::types::message_run::{MessageRun, Order};
+use crate::wire::header::{SequencerHeader, SequencerKind};
+use crate::wire::{Body, Encode, Flags, Header, ProtId, Wrapped};
+use crate::{Batch, Consumed, Cx, DropReason, Message, Pool, Receipt, Uuid, View, wire};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// Messages that wait for a view: 4 MB of credit are 110,000 of the smallest that are forwarded together.
 const MOST_HELD: usize = 1 << 20;
@@ -404,7 +382,7 @@ impl Sequencer {
 }
 
 fn wrap(own: Wrapped<'_>, chunk: &mut BytesMut) -> Bytes {
-    let most = Wrapped::MOST_BEFORE + own.payload.len();
+    let most = Wrapped::MAX_PREFIX_LEN + own.payload.len();
     if chunk.capacity() < most {
         *chunk = BytesMut::with_capacity(most.max(ROW / 4));
     }

@@ -3,31 +3,16 @@
 //! Multicasts of nothing but bytes that wait together are forwarded in one message, one behind the other, to
 //! a sequencer of this toolkit. It multicasts each by itself, as JGroups does, but they pass the layers as a row.
 
-use super::Budget;
-use super::Sequencer;
 use super::delivering::settle;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Message;
-use crate::MessageRun;
-use crate::Query;
-use crate::RunFlow;
-use crate::Uuid;
+use super::{Budget, Sequencer};
 use crate::protocols::flow::RefusedWhole;
 use crate::types::capabilities;
-use crate::types::message_run::Account;
-use crate::types::message_run::Order;
-use crate::types::message_run::message_of;
-use crate::wire::Body;
-use crate::wire::Encode;
-use crate::wire::ProtId;
-use crate::wire::Wrapped;
+use crate::types::message_run::{Account, Order, message_of};
 use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::wire::{Body, Encode, ProtId, Wrapped};
+use crate::{Cx, Dir, Event, Message, MessageRun, Query, RunFlow, Uuid, wire};
 use alloc::vec::Vec;
-use bytes::Buf;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// What a packet needs around one payload, generously, without the cluster's name.
 const AROUND: usize = 160;
@@ -65,9 +50,7 @@ impl Sequencer {
             return false;
         }
         let most = match cx.ask_below(|reply| Query::PacketSize(reply)) {
-            Some(size) => {
-                (size as usize).saturating_sub(AROUND + cx.group().cluster.len())
-            }
+            Some(size) => (size as usize).saturating_sub(AROUND + cx.group().cluster.len()),
             _ => return false,
         };
         let (mut together, mut length) = (Vec::new(), 0);

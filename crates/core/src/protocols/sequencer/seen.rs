@@ -4,11 +4,9 @@
 //! In JGroups several threads of a sender may overtake each other between number and forwarding:
 //! of such a sender the last numbers are remembered one by one.
 
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::{Uuid, View};
+use alloc::collections::{BTreeMap, VecDeque};
 
 /// Members that left are remembered too: they may come back with what was delivered before.
 const MOST_FORMER: usize = 256;

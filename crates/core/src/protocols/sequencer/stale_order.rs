@@ -6,15 +6,10 @@
 use super::Sequencer;
 use super::delivering::origin;
 use super::ordering::view_number;
-use crate::Cx;
-use crate::View;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::header::Sequencer2Header;
-use crate::wire::header::SequencerKind;
-use crate::wire::{self};
+use crate::wire::header::{Sequencer2Header, SequencerKind};
+use crate::wire::{Body, Header, ProtId};
+use crate::{Cx, View, wire};
 
 /// The kind of header, beside those that SEQUENCER2 has.
 const VOID: u8 = 4;
@@ -66,7 +61,7 @@ mod tests {
     use super::*;
     use crate::wire::Encode;
 
-    /// The vector of docs/wire-extensions.md.
+    /// The vector of docs/reference/wire-extensions.md.
     #[test]
     fn the_end_of_a_term_matches_the_documented_bytes() {
         let m = end_of_term(9);

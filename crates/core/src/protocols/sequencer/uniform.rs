@@ -4,26 +4,14 @@
 //! numbers. Nobody does so until somebody wants it: a member that does speaks first in each view, and the
 //! others follow. What still waits when the view ends is delivered behind [`AppEvent::NotUniform`].
 
-use crate::AppEvent;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::DropReason;
-use crate::MessageRun;
-use crate::Query;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::reliable::multicast_number;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
+use crate::types::message::multicast_number;
 use crate::wire::header::Sequencer2Header;
-use crate::wire::{self};
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{
+    AppEvent, Batch, Consumed, Cx, DropReason, MessageRun, Query, TimerKey, Uuid, View, wire,
+};
+use alloc::collections::{BTreeMap, VecDeque};
 
 /// Something has come in this turn.
 pub(super) const ADVANCE: TimerKey = TimerKey(2);
@@ -171,10 +159,9 @@ impl Uniform {
             return self.give_up(cx);
         }
         let (sequencer, number) = (view.coordinator(), view.id.id);
-        let here = match cx.ask_below(|reply| Query::DeliveredUpTo { of: sequencer, multicast: true, reply }) {
-            Some(n) => n,
-            _ => 0,
-        };
+        let here = cx
+            .ask_below(|reply| Query::DeliveredUpTo { of: sequencer, multicast: true, reply })
+            .unwrap_or_default();
         let everywhere = reach(&self.of_sequencers, sequencer, view);
         if sequencer == cx.local() {
             let others = view.members[1..].iter().map(|m| reach(&self.of_members, *m, view));

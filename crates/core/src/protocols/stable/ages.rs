@@ -2,11 +2,8 @@
 //! the first one after a stability, or after our own last report, came; so an age is never too low,
 //! and too high by at most the time between two reports.
 
-use crate::ReferenceDigest;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
 use crate::stack::query::Unstable;
+use crate::{ReferenceDigest, Time, Uuid, View};
 use alloc::collections::BTreeMap;
 
 /// Per sender, what is not stable.
@@ -74,8 +71,7 @@ impl Ages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::solo::id;
-    use crate::testing::solo::view;
+    use crate::testing::solo::{id, view};
     use crate::wire::SeqnoPair;
     use core::time::Duration;
 

@@ -1,19 +1,12 @@
 //! The coordinator's part: collecting reports, telling what is stable, and telling it again to those
 //! who seem not to know. The last of these any member can do that has heard it.
 
-use super::RESEND_PAUSE;
-use super::Stable;
 use super::form::Form;
-use super::form::{self};
 use super::round::Round;
-use crate::Cx;
-use crate::ReferenceDigest;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use super::{RESEND_PAUSE, Stable, form};
 use crate::wire::Hints;
 use crate::wire::header::StableKind;
-use crate::wire::{self};
+use crate::{Cx, ReferenceDigest, Time, Uuid, View, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

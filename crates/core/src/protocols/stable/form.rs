@@ -2,25 +2,12 @@
 //! and, where every member of the view understands it, numbers alone (see `StablePayload` of the wire
 //! crate), which go from one member to one other and never to the group.
 
-use crate::Digest;
-use crate::Message;
-use crate::ReferenceDigest;
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Changes;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Object;
-use crate::wire::ProtId;
-use crate::wire::StablePayload;
-use crate::wire::StablePayloadKind;
-use crate::wire::header::StableHeader;
-use crate::wire::header::StableKind;
-use crate::wire::{self};
+use crate::wire::header::{StableHeader, StableKind};
+use crate::wire::{
+    Body, Changes, Decode, Encode, Flags, Header, Object, ProtId, StablePayload, StablePayloadKind,
+};
+use crate::{Digest, Message, ReferenceDigest, Uuid, View, wire};
 use bytes::Bytes;
 
 /// How the members of a view report.

@@ -19,58 +19,27 @@ mod form;
 mod round;
 mod vectors;
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use super::reliable::LEAST_COST;
-use super::reliable::memory_cost;
-use super::reliable::multicast_number;
-use crate::Replied;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Duration;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::Query;
-use crate::ReferenceDigest;
-use crate::RunFlow;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Traffic;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::stack::query::HeldBack;
-use crate::stack::query::StabilityGauge;
+use super::reliable::{LEAST_COST, memory_cost};
+use crate::stack::query::{HeldBack, StabilityGauge};
 use crate::types::attributes::ByteSize;
 use crate::types::batch::Marks;
 use crate::types::capabilities;
+use crate::types::message::multicast_number;
 use crate::types::suspensions::Suspensions;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::header::StableHeader;
-use crate::wire::header::StableKind;
+use crate::wire::header::{StableHeader, StableKind};
+use crate::wire::{Flags, Header, Hints, ProtId};
+use crate::{
+    Batch, Cx, Dir, DropReason, Duration, Event, Facility, Flow, FlowEvent, Group, Interests,
+    MembershipEvent, Message, MessageRun, Protocol, Query, ReferenceDigest, Replied, RunFlow, Spec,
+    StabilityEvent, Time, TimerKey, Trace, Traffic, Uuid, View, ViewId,
+};
 use ages::Ages;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use form::Form;
-use form::Said;
+use form::{Form, Said};
 use round::Round;
-use vectors::Unreadable;
-use vectors::Vectors;
+use vectors::{Unreadable, Vectors};
 
 crate::attributes! {
     /// Agreement on what is delivered everywhere (JGroups `STABLE`).
@@ -271,7 +240,7 @@ impl Stable {
 
     /// The marks of the members of `view`; `None` if one is missing.
     fn own_digest(view: &View, cx: &Cx<'_>) -> Option<ReferenceDigest> {
-        let Some(all) = cx.ask_below(|reply| Query::Digest(reply)) else { return None };
+        let all = cx.ask_below(|reply| Query::Digest(reply))?;
         ReferenceDigest::of(view, &all)
     }
 
@@ -491,7 +460,9 @@ impl Protocol for Stable {
                 }
             }
             (Dir::Up, Event::Flow(FlowEvent::OwnWindow { full })) => self.press(*full, cx),
-            (Dir::Up, Event::Stability(StabilityEvent::AskedForStable(from))) => self.answer_late_request(*from, cx),
+            (Dir::Up, Event::Stability(StabilityEvent::AskedForStable(from))) => {
+                self.answer_late_request(*from, cx)
+            }
             _ => {}
         }
         Flow::Pass

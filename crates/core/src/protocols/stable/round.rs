@@ -1,11 +1,9 @@
 //! The tally of one round, at the coordinator: the least delivered and the highest received number of
 //! each member. It is the one digest that is kept between messages, and only there.
 
-use crate::ReferenceDigest;
-use crate::Uuid;
-use crate::View;
 use crate::stack::query::HeldBack;
 use crate::wire::SeqnoPair;
+use crate::{ReferenceDigest, Uuid, View};
 use alloc::vec::Vec;
 
 /// The votes of one round. Everything is in the order of the view.

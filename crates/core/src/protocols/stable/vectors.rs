@@ -2,9 +2,8 @@
 //! builds on. The coordinator keeps the last two, because the report of a member that has missed the
 //! last one still builds on that before; the others keep the last one that they have heard.
 
-use crate::ReferenceDigest;
-use crate::View;
 use crate::wire::Changes;
+use crate::{ReferenceDigest, View};
 
 /// The vectors that are kept.
 #[derive(Debug, Default)]

@@ -3,11 +3,9 @@
 //! A sender that was cut off forwards again what has not come back to it. That has a new place in the
 //! sequencer's stream, so the digest of a state does not say that the state contains it. These numbers do.
 
-use crate::Digest;
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
 use crate::wire::SeqnoPair;
+use crate::{Digest, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

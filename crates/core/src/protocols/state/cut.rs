@@ -3,25 +3,14 @@
 //! The digest names one number for each sender, so a cut is exact only at a moment at which one number
 //! says what was delivered, and at which the asking member can have everything behind it.
 
-use super::contents::Contents;
-use super::dialect::Dialect;
-use super::dialect::Said;
+use super::dialect::{Dialect, Said};
 use super::held::Contained;
 use super::own_digest;
-use crate::Cx;
-use crate::Digest;
-use crate::Message;
-use crate::Query;
-use crate::Uuid;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
-use crate::wire::header::StateTransferHeader;
-use crate::wire::header::StateTransferKind;
-use crate::wire::header::StreamingKind;
-use crate::wire::{self};
+use crate::types::state_contents::Contents;
+use crate::wire::header::{StateTransferHeader, StateTransferKind, StreamingKind};
+use crate::wire::{Body, Header, ProtId, SeqnoPair};
+use crate::{Cx, Digest, Message, Query, Uuid, wire};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -78,7 +67,7 @@ impl Cut {
     }
 }
 
-/// An additional header of a request or response (docs/wire-extensions.md).
+/// An additional header of a request or response (docs/reference/wire-extensions.md).
 fn extension(digest: wire::Digest) -> Header {
     let header = StateTransferHeader { kind: StateTransferKind::Response, digest: Some(digest) };
     Header::StateTransfer(Box::new(header))
@@ -99,7 +88,7 @@ impl PartialMessages {
         }
     }
 
-    /// Lists the messages in a state request (docs/wire-extensions.md).
+    /// Lists the messages in a state request (docs/reference/wire-extensions.md).
     pub(super) fn add_to(&self, request: &mut Message) {
         let entry = |&(m, n): &(Uuid, i64)| (m.into(), SeqnoPair { delivered: n, received: n });
         if !self.0.is_empty() {
@@ -149,12 +138,8 @@ pub(super) enum Obstacle {
 impl History {
     pub(super) fn now(cx: &Cx<'_>) -> Self {
         let PartialMessages(half) = PartialMessages::now(cx);
-        let former = match cx.ask_below(|reply| Query::FormerMembers(reply)) {
-            Some(former) => former,
-            _ => Vec::new(),
-        };
-        let ahead =
-            cx.ask_below(|reply| Query::DeliveredAhead(reply)).unwrap_or(false);
+        let former = cx.ask_below(|reply| Query::FormerMembers(reply)).unwrap_or_default();
+        let ahead = cx.ask_below(|reply| Query::DeliveredAhead(reply)).unwrap_or(false);
         let is_held =
             |m: &Uuid| cx.ask_below(|reply| Query::HeldForView(*m, reply)).unwrap_or(false);
         let held_for_view = cx.group().members().iter().any(is_held);

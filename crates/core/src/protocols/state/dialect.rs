@@ -1,16 +1,10 @@
 //! The three protocols of state transfer, which differ in how the state itself travels.
 
-use crate::Digest;
-use crate::Message;
-use crate::Uuid;
-use crate::wire::Header;
-use crate::wire::IpAddress;
-use crate::wire::ProtId;
-use crate::wire::header::StateTransferHeader;
-use crate::wire::header::StateTransferKind;
-use crate::wire::header::StreamingHeader;
-use crate::wire::header::StreamingKind as Kind;
-use crate::wire::{self};
+use crate::wire::header::{
+    StateTransferHeader, StateTransferKind, StreamingHeader, StreamingKind as Kind,
+};
+use crate::wire::{Header, IpAddress, ProtId};
+use crate::{Digest, Message, Uuid, wire};
 use alloc::boxed::Box;
 use core::net::SocketAddr;
 

@@ -9,45 +9,23 @@
 //! provider leaves, refuses or says nothing more, the next member is asked and everything begins
 //! anew, because the state of another member has another cut.
 
-use crate::MembershipEvent;
-use super::FETCH;
-use super::StateTransfer;
 use super::applied::Applied;
-use super::contents::Contents;
-use super::cut::Cut;
-use super::cut::PartialMessages;
-use super::dialect::Dialect;
-use super::dialect::Said;
-use super::held::Held;
-use super::held::Item;
+use super::cut::{Cut, PartialMessages};
+use super::dialect::{Dialect, Said};
+use super::held::{Held, Item};
 use super::incoming::Incoming;
-use super::own_digest;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Flow;
-use crate::Message;
-use crate::OpId;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::stack::app::FetchState;
-use crate::stack::app::FetchedState;
-use crate::stack::app::StateAttempt;
-use crate::stack::app::StateEnd;
-use crate::stack::app::StateFailure;
-use crate::stack::app::StateOutcome;
+use super::{FETCH, StateTransfer, own_digest};
+use crate::stack::app::{
+    FetchState, FetchedState, StateAttempt, StateEnd, StateFailure, StateOutcome,
+};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Exception;
-use crate::wire::Flags;
-use crate::wire::Reader;
-use crate::wire::SeqnoPair;
+use crate::types::state_contents::Contents;
 use crate::wire::header::StreamingKind;
+use crate::wire::{Body, Exception, Flags, Reader, SeqnoPair};
+use crate::{
+    AppEvent, Batch, Cx, Digest, Dir, DropReason, Flow, MembershipEvent, Message, OpId, Time,
+    Trace, Uuid, View,
+};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,21 +1,10 @@
 //! What waits above the network for a state: multicasts and views, in order.
 
 use super::applied::Applied;
-use super::contents::Contents;
-use super::contents::Inclusion;
-use crate::Batch;
-use crate::Consumed;
-use crate::Digest;
-use crate::Disposition;
-use crate::Message;
-use crate::Pool;
-use crate::Receipt;
-use crate::Uuid;
-use crate::View;
-use crate::wire::Hints;
-use crate::wire::SeqnoPair;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::types::state_contents::{Contents, Inclusion};
+use crate::wire::{Hints, SeqnoPair};
+use crate::{Batch, Consumed, Digest, Disposition, Message, Pool, Receipt, Uuid, View};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -200,7 +189,7 @@ impl Contained {
                     (Hints::MISSING_FROM_STATE, Disposition::Failed)
                 }
             };
-            if crate::services::rpc::client::is_request(m) {
+            if crate::types::message::is_rpc_request(m) {
                 m.hints |= hint;
                 return true;
             }

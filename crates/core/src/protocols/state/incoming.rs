@@ -2,13 +2,9 @@
 //! provider may send.
 
 use super::cut::Cut;
-use super::room::RoomPayload;
-use super::room::Wish;
-use crate::Consumed;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
+use super::room::{RoomPayload, Wish};
 use crate::types::capabilities;
+use crate::{Consumed, Message, Time, Uuid};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -15,7 +15,6 @@
 
 mod applied;
 mod config;
-mod contents;
 mod cut;
 mod dialect;
 mod fetch;
@@ -26,47 +25,23 @@ mod receive;
 mod room;
 mod serve;
 
-pub use self::config::StateConfig;
-pub use self::config::StateSettings;
-pub use self::config::StateSockConfig;
-pub use self::config::StateTransferConfig;
-pub use self::contents::Contents;
-pub use self::contents::Inclusion;
+pub use self::config::{StateConfig, StateSettings, StateSockConfig, StateTransferConfig};
+pub use crate::types::state_contents::{Contents, Inclusion};
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::StateEvent;
 use self::dialect::Dialect;
 use self::fetch::Fetch;
 use self::room::RoomPayload;
 use self::serve::Serving;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Flow;
-use crate::Group;
-use crate::MessageRun;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::TimerKey;
-use crate::Uuid;
 use crate::stack::app::StateEnd;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec, Traffic};
 use crate::stack::size::LARGEST;
 use crate::types::batch::Marks;
 use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
-use crate::wire::{self};
+use crate::{
+    Batch, Consumed, Cx, Digest, Dir, DropReason, Event, Flow, FlowEvent, Group, MembershipEvent,
+    MessageRun, Query, Replied, RunFlow, SendRefusal, StateEvent, TimerKey, Uuid, wire,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -247,8 +222,14 @@ impl Protocol for StateTransfer {
                 self.take(t, cx);
                 Flow::Stop
             }
-            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => self.withdraw_fetch(*op, cx),
-            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => {
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => {
+                self.withdraw_fetch(*op, cx)
+            }
+            (
+                Dir::Down,
+                Event::Membership(MembershipEvent::Closing)
+                | Event::Membership(MembershipEvent::Disconnect),
+            ) => {
                 self.close(cx);
                 Flow::Pass
             }

@@ -5,28 +5,18 @@
 //! not read delay no state. To a JGroups member parts are messages like others, which wait for its
 //! credit.
 
-use crate::StabilityEvent;
 use super::StateTransfer;
 use super::dialect::Dialect;
-use super::room::RoomPayload;
-use super::room::Wish;
+use super::room::{RoomPayload, Wish};
 use super::serve::Step;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
 use crate::stack::size::carried_below;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
-use crate::wire::Body;
-use crate::wire::Headers;
 use crate::wire::header::StreamingKind;
-use crate::wire::{self};
+use crate::wire::{Body, Headers};
+use crate::{
+    AppEvent, Cx, Dir, DropReason, SendRefusal, SendToken, StabilityEvent, Time, Trace, Uuid, wire,
+};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -2,28 +2,15 @@
 //! taken them; the provider sends no more than there is room for, so a state of any size needs the
 //! memory of one window.
 
-use super::FETCH;
-use super::StateTransfer;
 use super::cut::Cut;
 use super::dialect::Dialect;
-use super::fetch::Fetch;
-use super::fetch::Step;
+use super::fetch::{Fetch, Step};
 use super::incoming::Incoming;
-use super::room::RoomPayload;
-use super::room::Wish;
-use crate::AppEvent;
-use crate::Consumed;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::Query;
-use crate::Trace;
-use crate::Uuid;
-use crate::stack::app::StateEnd;
-use crate::stack::app::StateOutcome;
-use crate::stack::app::TakeState;
-use crate::stack::app::Taken;
+use super::room::{RoomPayload, Wish};
+use super::{FETCH, StateTransfer};
+use crate::stack::app::{StateEnd, StateOutcome, TakeState, Taken};
 use crate::types::capabilities;
+use crate::{AppEvent, Consumed, Cx, DropReason, Message, Query, Trace, Uuid};
 use core::net::SocketAddr;
 use core::time::Duration;
 

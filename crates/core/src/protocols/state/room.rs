@@ -1,20 +1,12 @@
 //! How a member that reads a state in parts tells the provider how much it may send. The payload is
 //! ours and travels between tagged members only, unnumbered, under STATE's own STATE_PART header
-//! from the reader to the provider, a way that JGroups never sends it (docs/wire-extensions.md).
+//! from the reader to the provider, a way that JGroups never sends it (docs/reference/wire-extensions.md).
 //! Whoever does not get one gets the next: they are repeated while nothing comes.
 
 use super::dialect::Dialect;
-use crate::Message;
-use crate::Uuid;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Reader;
-use crate::wire::Writer;
 use crate::wire::header::StreamingKind;
+use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Reader, Writer};
+use crate::{Message, Uuid};
 
 /// The layout, and what follows it.
 const VERSION: u8 = 1;
@@ -84,7 +76,7 @@ impl Decode for RoomPayload {
 mod tests {
     use super::*;
 
-    /// The vectors of docs/wire-extensions.md.
+    /// The vectors of docs/reference/wire-extensions.md.
     #[test]
     fn the_bytes_are_those_of_the_document() {
         let room = RoomPayload { attempt: 3, wish: Wish::Upto(2_000_000) };

@@ -6,47 +6,26 @@
 //! side, each with a cut of its own; of one member there is one request. A state in parts leaves as
 //! [`super::outgoing`] says.
 
-use crate::StabilityEvent;
-use super::FLUSH;
-use super::StateTransfer;
-use super::cut::Cut;
-use super::cut::History;
-use super::cut::Obstacle;
-use super::cut::PartialMessages;
-use super::dialect::Dialect;
-use super::dialect::Said;
+use super::cut::{Cut, History, Obstacle, PartialMessages};
+use super::dialect::{Dialect, Said};
 use super::fetch::Fetch;
-use super::outgoing::Outgoing;
-use super::outgoing::PART;
-use super::outgoing::exempt;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::Query;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::stack::app::AnswerState;
-use crate::stack::app::StateAnswer;
+use super::outgoing::{Outgoing, PART, exempt};
+use super::{FLUSH, StateTransfer};
+use crate::stack::app::{AnswerState, StateAnswer};
 use crate::stack::size;
 use crate::types::capabilities;
 use crate::types::suspensions::Suspension;
-use crate::wire::Body;
-use crate::wire::Exception;
-use crate::wire::Flags;
 use crate::wire::header::StreamingKind;
+use crate::wire::{Body, Exception, Flags};
+use crate::{
+    AppEvent, Cx, Digest, Dir, DropReason, Message, Query, SendRefusal, SendToken, StabilityEvent,
+    Time, Trace, Uuid, View,
+};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use core::time::Duration;
 
 /// JGroups' default of BARRIER.flush_timeout, for stacks without BARRIER.
@@ -65,7 +44,7 @@ const MAX_EXEMPT: usize = 2_000_000;
 const FIRST_NOTICE: Duration = Duration::from_millis(100);
 const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks the requester to return the credit of the multicasts that it holds (docs/wire-extensions.md).
+/// Asks the requester to return the credit of the multicasts that it holds (docs/reference/wire-extensions.md).
 fn delay_notice(dialect: Dialect, to: Uuid) -> Message {
     let mut m = dialect.message(to, StreamingKind::Failure, None, None, Body::Empty);
     m.flags |= Flags::OOB | Flags::NO_RELIABILITY | Flags::NO_FC | Flags::DONT_BUNDLE;
@@ -208,7 +187,10 @@ impl StateTransfer {
             let request = self.serving.last_request;
             if !capabilities::is_rgroups(*requester) {
                 // It will replace its windows by the digest, and must still find what follows.
-                cx.raise(Dir::Down, StabilityEvent::SuspendStable(Suspension::State(*requester), UNSTABLE));
+                cx.raise(
+                    Dir::Down,
+                    StabilityEvent::SuspendStable(Suspension::State(*requester), UNSTABLE),
+                );
             }
             cx.trace(|| Trace::State { what: "cut", with: *requester });
             cx.notify_app(AppEvent::StateRequested { request, by: *requester });
@@ -367,6 +349,8 @@ impl StateTransfer {
             | SendRefusal::NotSent { .. }
             | SendRefusal::Withdrawn
             | SendRefusal::NoRsvp
+            | SendRefusal::NoService(_)
+            | SendRefusal::Dropped
             | SendRefusal::NotPrimary
             | SendRefusal::TooManyCalls { .. } => {
                 self.refuse(to, "its application gave the answer up", cx)

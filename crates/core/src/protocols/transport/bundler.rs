@@ -2,18 +2,10 @@
 //! make it larger than `max_size`, or at the end of the turn. Idle, a message leaves alone and at
 //! once; under load turns grow, and frames with them. There is no timer.
 
-use crate::Message;
-use crate::MessageRun;
-use crate::Uuid;
 use crate::types::message_run::Order;
-use crate::wire::Address;
-use crate::wire::Flags;
-use crate::wire::FrameWriter;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::RunStart;
-use crate::wire::header::Rtt;
-use crate::wire::header::TpHeader;
+use crate::wire::header::{Rtt, TpHeader};
+use crate::wire::{Address, Flags, FrameWriter, Header, ProtId, RunStart};
+use crate::{Message, MessageRun, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -215,12 +207,9 @@ impl Open {
 mod tests {
     use super::*;
     use crate::testing::solo::id;
-    use crate::wire::Body;
-    use crate::wire::Encode;
-    use crate::wire::Frame;
-    use crate::wire::FrameBody;
-    use crate::wire::Version;
-    use crate::wire::{self};
+    use crate::wire::{
+        Body, Encode, Frame, FrameBody, Version, {self},
+    };
     use alloc::vec;
 
     fn payload(n: usize) -> Message {
@@ -237,7 +226,7 @@ mod tests {
             messages,
         };
         let mut n = wire::Counter::default();
-        Frame { version: Version::OURS, multicast: true, body }.encode(&mut n);
+        Frame { version: Version::CURRENT, multicast: true, body }.encode(&mut n);
         n.0
     }
 

@@ -2,14 +2,11 @@
 //! the edge and by drivers; the protocol itself uses the bundler's size and how multicasts travel.
 
 use crate::attributes;
-use crate::node::TransportKind;
+use crate::stack::net::TransportKind;
 use crate::types::attributes::ByteSize;
 use crate::types::bind_addr::BindAddr;
 use alloc::string::String;
-use core::net::IpAddr;
-use core::net::Ipv4Addr;
-use core::net::Ipv6Addr;
-use core::net::SocketAddr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;
 
 /// The configuration of one of the transports.

@@ -11,47 +11,21 @@ mod receive;
 mod routing;
 mod unresolved;
 
-pub use config::InProcessConfig;
-pub use config::TcpConfig;
-pub use config::TransportConfig;
-pub use config::UdpConfig;
+pub use config::{InProcessConfig, TcpConfig, TransportConfig, UdpConfig};
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
-use crate::Replied;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::SendRefusal;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Traffic;
-use crate::Uuid;
-use crate::View;
-use crate::stack::net::NetEvent;
-use crate::stack::net::NetOp;
-use crate::stack::size::HEADROOM;
-use crate::stack::size::LARGEST;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::header::Rtt;
-use crate::wire::header::TpHeader;
+use crate::stack::net::{NetEvent, NetOp};
+use crate::stack::size::{HEADROOM, LARGEST};
+use crate::wire::header::{Rtt, TpHeader};
+use crate::wire::{Header, ProtId};
+use crate::{
+    Cx, Dir, DiscoveryEvent, Event, Facility, Flow, Group, Interests, MembershipEvent, Message,
+    MessageRun, Protocol, Query, Replied, RunFlow, SendRefusal, Spec, Time, TimerKey, Traffic,
+    Uuid, View,
+};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bundler::Bundler;
-use bundler::Closed;
-use bundler::Target;
+use bundler::{Bundler, Closed, Target};
 use core::time::Duration;
 use unresolved::Unresolved;
 
@@ -291,15 +265,12 @@ impl Protocol for Transport {
         match ev {
             NetEvent::Frame { frame, from } => self.receive(frame, from, cx),
             NetEvent::Run { start, payloads, from } => self.receive_run(start, payloads, from, cx),
-            NetEvent::Undecodable { error, from } => Self::undecodable(error, from, cx),
-            NetEvent::ConnectionRefused(at) => cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at)),
+            NetEvent::Undecodable { error, from } => cx.drop_undecodable(error, from),
+            NetEvent::ConnectionRefused(at) => {
+                cx.raise(Dir::Up, DiscoveryEvent::ConnectionRefused(at))
+            }
             // Of protocols that are not in this stack.
-            NetEvent::Discovery(_)
-            | NetEvent::MonitorAccepted { .. }
-            | NetEvent::MonitorConnected { .. }
-            | NetEvent::MonitorFailed { .. }
-            | NetEvent::MonitorFrame { .. }
-            | NetEvent::MonitorClosed { .. } => {}
+            NetEvent::Discovery(_) | NetEvent::Stream(..) | NetEvent::Lookup(..) => {}
         }
     }
 

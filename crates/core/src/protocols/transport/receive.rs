@@ -5,24 +5,10 @@
 //! cluster leaves a trace in our state.
 
 use super::Transport;
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::MessageRun;
-use crate::Uuid;
 use crate::stack::net::without_scope;
-use crate::wire::Address;
-use crate::wire::Flags;
-use crate::wire::Frame;
-use crate::wire::FrameBody;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::RunStart;
-use crate::wire::Version;
-use crate::wire::header::Rtt;
-use crate::wire::header::TpHeader;
-use crate::wire::{self};
+use crate::wire::header::{Rtt, TpHeader};
+use crate::wire::{Address, Flags, Frame, FrameBody, Header, ProtId, RunStart};
+use crate::{Batch, Cx, DropReason, Message, MessageRun, Uuid, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -70,7 +56,7 @@ impl Transport {
             // A socket hears its own multicasts too; the copies went up when they were sent.
             return cx.drop_from_peer(DropReason::OwnMulticast, None);
         }
-        if frame.version != Version::OURS {
+        if frame.version != cx.group().wire.version {
             let now = cx.now;
             cx.strangers().version(frame.version, now, from);
         }
@@ -117,23 +103,7 @@ impl Transport {
         let messages = row.into_batch().take_all().into_iter().map(|m| m.wire).collect();
         let src = Some(Address::Uuid(start.src));
         let body = FrameBody::List { dest: None, src, cluster: Some(start.cluster), messages };
-        self.receive(Frame { version: Version::OURS, multicast: true, body }, from, cx);
-    }
-
-    /// Bytes that could not be read.
-    pub(super) fn undecodable(error: wire::DecodeError, from: Option<SocketAddr>, cx: &mut Cx<'_>) {
-        let now = cx.now;
-        let why = match error.kind {
-            wire::DecodeErrorKind::Version(v) => {
-                cx.strangers().version(Version(v), now, from);
-                DropReason::WrongVersion
-            }
-            _ => {
-                cx.strangers().garbage(error, now, from);
-                DropReason::Undecodable
-            }
-        };
-        cx.drop_from_peer(why, None);
+        self.receive(Frame { version: cx.group().wire.version, multicast: true, body }, from, cx);
     }
 
     /// The sender, if a message may go up; if not, it is counted. `foreign`: the list around it is of this

@@ -1,25 +1,12 @@
 //! Where a message goes: back to this member, to the group, to a member's physical address, or into
 //! the queue of those whose address is not known yet.
 
-use crate::DiscoveryEvent;
-use super::TICK;
-use super::Transport;
-use super::bundler::Closed;
-use super::bundler::Content;
-use super::bundler::Target;
+use super::bundler::{Closed, Content, Target};
 use super::unresolved::Unresolved;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::MessageRun;
-use crate::Uuid;
-use crate::stack::net::NetOp;
-use crate::stack::net::OutFrame;
-use crate::stack::net::OutRun;
-use crate::stack::net::Route;
+use super::{TICK, Transport};
+use crate::stack::net::{NetOp, OutFrame, OutRun, Route};
 use crate::wire::Address;
-use crate::wire::{self};
+use crate::{Cx, Dir, DiscoveryEvent, DropReason, Message, MessageRun, Uuid, wire};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -88,7 +75,7 @@ impl Transport {
 
     fn bundle(&mut self, target: Target, m: Message, cx: &mut Cx<'_>) {
         let src = Address::from(cx.local());
-        let alone = m.body.travels_alone();
+        let alone = m.body.needs_own_packet();
         if alone && let Some(before) = self.bundler.close(target) {
             self.transmit(before, cx);
         }

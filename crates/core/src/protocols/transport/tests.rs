@@ -1,29 +1,14 @@
 //! Tests of the transport alone: bottom layer of a stack with a probe on top.
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::DropReason;
-use crate::Env;
-use crate::GroupChange;
-use crate::OpId;
-use crate::OpResult;
-use crate::Stack;
-use crate::stack::app;
-use crate::stack::net::OutFrame;
-use crate::stack::net::Route;
-use crate::testing::solo::Probe;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Frame;
-use crate::wire::FrameBody;
-use crate::wire::Version;
-use crate::wire::{self};
+use crate::stack::net::{OutFrame, Route};
+use crate::testing::solo::{Probe, id, view};
+use crate::types::send;
+use crate::wire::{Address, Body, Flags, Frame, FrameBody, Version};
+use crate::{
+    AppEvent, Command, DiscoveryEvent, DropReason, Env, GroupChange, MembershipEvent, MessageBatch,
+    OpId, OpResult, Stack, wire,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -73,13 +58,23 @@ impl Bottom {
 
     fn learns(&mut self, member: u64) {
         self.knows(&[member]);
-        self.stack.inject_event(self.now, 1, Dir::Down, Event::Discovery(DiscoveryEvent::AddressLearned(id(member))));
+        self.stack.inject_event(
+            self.now,
+            1,
+            Dir::Down,
+            Event::Discovery(DiscoveryEvent::AddressLearned(id(member))),
+        );
     }
 
     fn install(&mut self, n: u64, members: &[u64]) {
         let v = view(n, members);
         self.stack.inject_change(GroupChange::View(Some(Arc::clone(&v))));
-        self.stack.inject_event(self.now, 1, Dir::Down, Event::Membership(MembershipEvent::View(v)));
+        self.stack.inject_event(
+            self.now,
+            1,
+            Dir::Down,
+            Event::Membership(MembershipEvent::View(v)),
+        );
     }
 
     fn send(&mut self, m: wire::Message) {
@@ -88,12 +83,12 @@ impl Bottom {
 
     fn send_as(&mut self, message: wire::Message, op: Option<u64>) {
         let op = op.map(OpId);
-        let send = app::SendRequest { op, message, try_only: false, deadline: None, sync: None };
+        let send = send::SendRequest { op, message, try_only: false, deadline: None, sync: None };
         self.stack.submit(self.now, Command::Send(send));
     }
 
     fn receive(&mut self, from: Option<SocketAddr>, body: FrameBody) {
-        let frame = Frame { version: Version::OURS, multicast: false, body };
+        let frame = Frame { version: Version::CURRENT, multicast: false, body };
         self.stack.receive(self.now, NetEvent::Frame { frame, from });
     }
 
@@ -134,7 +129,9 @@ impl Bottom {
     fn delivered(&mut self) -> Vec<(Uuid, Vec<usize>)> {
         let told = self.told().into_iter();
         told.filter_map(|e| match e {
-            AppEvent::Deliver(d) => Some((d.from, d.messages.iter().map(|m| m.length()).collect())),
+            AppEvent::Deliver(MessageBatch::List(d)) => {
+                Some((d.from, d.messages.iter().map(|m| m.length()).collect()))
+            }
             _ => None,
         })
         .collect()
@@ -143,7 +140,12 @@ impl Bottom {
     /// How often each member was asked for.
     fn asked(&self, m: u64) -> usize {
         let events = self.events.lock().unwrap();
-        events.iter().filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::WhoHas(x)) if *x == id(m))).count()
+        events
+            .iter()
+            .filter(
+                |(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::WhoHas(x)) if *x == id(m)),
+            )
+            .count()
     }
 
     fn dropped(&self, why: DropReason) -> u64 {
@@ -218,7 +220,9 @@ fn own_multicasts_come_back_with_all_headers_unless_the_sender_declines() {
     quiet.hints = wire::Hints::DONT_LOOPBACK;
     t.send(quiet);
     let told = t.told();
-    let [AppEvent::Deliver(d)] = &told[..] else { panic!("one delivery, not {told:?}") };
+    let [AppEvent::Deliver(MessageBatch::List(d))] = &told[..] else {
+        panic!("one delivery, not {told:?}")
+    };
     assert_eq!((d.from, d.messages[0].length()), (id(1), 5));
     assert!(d.messages[0].headers.get(ProtId::MERGE3).is_some());
 }

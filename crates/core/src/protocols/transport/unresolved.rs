@@ -2,11 +2,8 @@
 //! and time, while discovery is asked. What does not fit or waits too long is dropped and counted;
 //! the reliable protocols send it again.
 
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::{Message, Time, Uuid};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -136,8 +133,9 @@ impl Unresolved {
 mod tests {
     use super::*;
     use crate::testing::solo::id;
-    use crate::wire::Body;
-    use crate::wire::{self};
+    use crate::wire::{
+        Body, {self},
+    };
 
     fn numbered(n: u32) -> Message {
         wire::Message::unicast(id(2), Body::bytes(n.to_be_bytes().to_vec())).into()

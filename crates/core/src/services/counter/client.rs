@@ -1,25 +1,11 @@
 //! The half of whoever asks: requests that are not answered, by number, each with a deadline.
 
-use super::CounterAction;
-use super::CounterCall;
-use super::CounterFailure;
-use super::DEADLINE;
-use super::MAX_NAME;
 use super::payload::message;
 use super::table::REMEMBERED;
-use crate::Cx;
-use crate::OpId;
-use crate::OpResult;
-use crate::PrimaryStatus;
-use crate::SendToken;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use super::{CounterAction, CounterCall, CounterFailure, DEADLINE, MAX_NAME};
 use crate::types::capabilities;
-use crate::wire::CounterAsk;
-use crate::wire::CounterOwner;
-use crate::wire::CounterPayload;
-use crate::wire::Encode;
+use crate::wire::{CounterOperation, CounterOwner, CounterPayload, Encode};
+use crate::{Cx, OpId, PrimaryStatus, SendToken, Time, Uuid, View};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -27,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// A request of this member to itself.
-pub(super) type OwnRequest = (CounterOwner, String, CounterAsk);
+pub(super) type OwnRequest = (CounterOwner, String, CounterOperation);
 
 /// Requests that are not answered.
 #[derive(Debug)]
@@ -78,16 +64,16 @@ enum Step {
 }
 
 impl Pending {
-    fn ask(&self) -> CounterAsk {
+    fn ask(&self) -> CounterOperation {
         match (self.step, self.action) {
-            (Step::Create(_), _) => CounterAsk::GetOrCreate(self.initial),
-            (Step::Act, CounterAction::Get) => CounterAsk::AddAndGet(0),
-            (Step::Act, CounterAction::Set(v)) => CounterAsk::Set(v),
-            (Step::Act, CounterAction::AddAndGet(d)) => CounterAsk::AddAndGet(d),
+            (Step::Create(_), _) => CounterOperation::GetOrCreate(self.initial),
+            (Step::Act, CounterAction::Get) => CounterOperation::AddAndGet(0),
+            (Step::Act, CounterAction::Set(v)) => CounterOperation::Set(v),
+            (Step::Act, CounterAction::AddAndGet(d)) => CounterOperation::AddAndGet(d),
             (Step::Act, CounterAction::CompareAndSwap { expected, update }) => {
-                CounterAsk::CompareAndSet { expected, update }
+                CounterOperation::CompareAndSet { expected, update }
             }
-            (Step::Act, CounterAction::Delete) => CounterAsk::Delete,
+            (Step::Act, CounterAction::Delete) => CounterOperation::Delete,
         }
     }
 
@@ -144,8 +130,14 @@ impl Asking {
         !self.pending.is_empty()
     }
 
-    pub(super) fn call(&mut self, call: &CounterCall, cx: &mut Cx<'_>) {
-        let token = cx.app_token(call.op);
+    pub(super) fn call(
+        &mut self,
+        op: OpId,
+        timeout: Option<Duration>,
+        call: &CounterCall,
+        cx: &mut Cx<'_>,
+    ) {
+        let token = cx.app_token(op);
         let oldest = self.pending.first_key_value().map_or(self.last + 1, |(id, _)| *id);
         let primary = cx.group().primary.map(|c| c.at(cx.now));
         let refused = if self.view.is_none() {
@@ -160,17 +152,17 @@ impl Asking {
             None
         };
         if let Some(why) = refused {
-            return cx.resolve_service(token, OpResult::Counted(Err(why)));
+            return cx.complete::<CounterCall>(token, Err(why));
         }
         self.counters.asked += 1;
         let pending = Pending {
             token,
-            op: call.op,
+            op,
             name: call.name.clone(),
             initial: call.initial,
             action: call.action,
             step: Step::Act,
-            until: cx.now + call.timeout.unwrap_or(self.timeout),
+            until: cx.now + timeout.unwrap_or(self.timeout),
             asked: None,
             under_way: false,
         };
@@ -207,9 +199,9 @@ impl Asking {
         }
         let payload = CounterPayload::Ask { owner: owner.clone(), name: name.clone(), ask };
         cx.send_down(message(coordinator, payload.to_bytes()));
-        if ask == CounterAsk::Delete && !capabilities::counts(coordinator) {
+        if ask == CounterOperation::Delete && !capabilities::counts(coordinator) {
             // JGroups does not say that it has deleted something; but it answers what comes next.
-            let ask = CounterAsk::AddAndGet(0);
+            let ask = CounterOperation::AddAndGet(0);
             let payload = CounterPayload::Ask { owner, name, ask };
             cx.send_down(message(coordinator, payload.to_bytes()));
         }
@@ -286,7 +278,7 @@ impl Asking {
             | CounterPayload::Update(_)
             | CounterPayload::Reconcile(_)
             | CounterPayload::ResendPending
-            | CounterPayload::Newer(_) => return,
+            | CounterPayload::ReconcileResponse(_) => return,
         };
         let ours = owner.member.and_then(|m| m.uuid()) == Some(cx.local());
         let found = self.call_of(owner.request).filter(|_| ours);
@@ -396,7 +388,7 @@ impl Asking {
             Err(CounterFailure::Unknown { .. }) => self.counters.unknown += 1,
             Ok(_) | Err(_) => {}
         }
-        cx.resolve_service(p.token, OpResult::Counted(result));
+        cx.complete::<CounterCall>(p.token, result);
     }
 
     pub(super) fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

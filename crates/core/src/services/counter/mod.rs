@@ -20,35 +20,16 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
 use self::client::Asking;
-use self::payload::OwnPayload;
-use self::payload::Step;
+use self::payload::{OwnPayload, Step};
 use self::server::Serving;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::OpId;
-use crate::PrimaryStatus;
-use crate::Protocol;
-use crate::Query;
-use crate::Spec;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
 use crate::services::lock::LockPayload;
-use crate::wire::CounterPayload;
-use crate::wire::Decode;
-use crate::wire::ProtId;
+use crate::wire::{CounterPayload, Decode, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
+    MembershipEvent, Operation, PrimaryStatus, Protocol, SendRefusal, ServiceId, ServiceRequest,
+    Spec, TimerKey, Uuid, View,
+};
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -74,16 +55,29 @@ crate::attributes! {
 /// Something asked of a counter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterCall {
-    /// Its name; the outcome comes with it in [`OpResult::Counted`](crate::OpResult).
-    pub op: OpId,
     /// Which counter.
     pub name: String,
     /// What it is when there is none yet.
     pub initial: i64,
     /// What is to be done.
     pub action: CounterAction,
-    /// How long it may take; `None`: as configured.
-    pub timeout: Option<Duration>,
+}
+
+/// The id of the counter service.
+pub const SERVICE: ServiceId = ServiceId("COUNTER");
+
+impl ServiceRequest for CounterCall {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = Result<i64, CounterFailure>;
+}
+
+impl From<SendRefusal> for CounterFailure {
+    fn from(why: SendRefusal) -> Self {
+        match why {
+            SendRefusal::NoService(_) => Self::NotInStack,
+            _ => Self::Closed,
+        }
+    }
 }
 
 /// What can be done with a counter.
@@ -217,7 +211,7 @@ impl Counter {
             }
             Ok(CounterPayload::Update(c)) => self.serving.update(from, &c, cx),
             Ok(CounterPayload::Reconcile(list)) => self.serving.reconcile(from, &list, cx),
-            Ok(CounterPayload::Newer(list)) => self.serving.newer(from, list, cx),
+            Ok(CounterPayload::ReconcileResponse(list)) => self.serving.newer(from, list, cx),
             Ok(CounterPayload::ResendPending) => self.asking.resend(from, cx),
             Ok(
                 answer @ (CounterPayload::Value { .. }
@@ -244,7 +238,7 @@ impl Protocol for Counter {
             name: "COUNTER",
             id: Some(ProtId::COUNTER),
             interests: Interests { events: true, ..Interests::default() },
-            provides: &[Facility::Counters],
+            provides: &[Facility::Service(SERVICE)],
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
             needs_above: &[],
         }
@@ -277,17 +271,26 @@ impl Protocol for Counter {
         self.settle_own(cx);
     }
 
+    fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        match (operation.op, operation.body.get()) {
+            (Some(op), Some(call)) => self.asking.call(op, operation.timeout, call, cx),
+            (op, _) => cx.reject(op, SERVICE),
+        }
+        self.settle_own(cx);
+    }
+
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::Counter(call)) => {
-                self.asking.call(call, cx);
-                self.settle_own(cx);
+            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. }))
+                if self.asking.withdraw(*op, cx) =>
+            {
                 return Flow::Stop;
             }
-            (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) if self.asking.withdraw(*op, cx) => {
-                return Flow::Stop;
-            }
-            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => self.asking.close(cx),
+            (
+                Dir::Down,
+                Event::Membership(MembershipEvent::Closing)
+                | Event::Membership(MembershipEvent::Disconnect),
+            ) => self.asking.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Up, Event::Membership(MembershipEvent::Primary(primary_status))) => {
                 if *primary_status == PrimaryStatus::No {
@@ -310,13 +313,6 @@ impl Protocol for Counter {
             _ => self.asking.expire(cx),
         }
         self.settle_own(cx);
-    }
-
-    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
-        match query {
-            Query::Offers(Facility::Counters, reply) => reply.send(true),
-            _ => None,
-        }
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

@@ -1,21 +1,10 @@
 //! What members of this toolkit tell each other about counters beyond what JGroups does: payloads
 //! under the header of COUNTER whose first byte is 3, which JGroups never sends
-//! (docs/wire-extensions.md). They go to members of the capability only.
+//! (docs/reference/wire-extensions.md). They go to members of the capability only.
 
-use super::table::Change;
-use super::table::Table;
-use crate::Uuid;
-use crate::ViewId;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::Writer;
-use crate::wire::{self};
+use super::table::{Change, Table};
+use crate::wire::{Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, Writer};
+use crate::{Uuid, ViewId, wire};
 use bytes::Bytes;
 
 /// The first byte.

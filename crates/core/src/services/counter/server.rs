@@ -2,29 +2,14 @@
 
 use super::CounterConfig;
 use super::client::not_found;
-use super::payload::Copy;
-use super::payload::OwnPayload;
-use super::payload::Step;
-use super::payload::message;
-use super::table::Change;
-use super::table::Outcome;
-use super::table::State;
-use crate::Cx;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::payload::{Copy, OwnPayload, Step, message};
+use super::table::{Change, Outcome, State};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::wire::Address;
-use crate::wire::CounterAsk;
-use crate::wire::CounterOwner;
-use crate::wire::CounterPayload;
-use crate::wire::Encode;
-use crate::wire::NamedCounter;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::wire::{Address, CounterOperation, CounterOwner, CounterPayload, Encode, NamedCounter};
+use crate::{Cx, Time, Uuid, View, ViewId};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -42,7 +27,7 @@ pub(super) struct Serving {
     view: Option<Arc<View>>,
     role: Role,
     /// Requests that wait.
-    held: VecDeque<(Uuid, CounterOwner, String, CounterAsk)>,
+    held: VecDeque<(Uuid, CounterOwner, String, CounterOperation)>,
     /// Steps of views to come.
     early: Vec<(Uuid, OwnPayload)>,
     own_answers: Vec<CounterPayload>,
@@ -305,7 +290,7 @@ impl Serving {
         from: Uuid,
         owner: CounterOwner,
         name: String,
-        ask: CounterAsk,
+        ask: CounterOperation,
         cx: &mut Cx<'_>,
     ) {
         let ready = cx.group().may_serve(self.view.as_deref(), cx.now)
@@ -326,7 +311,7 @@ impl Serving {
         from: Uuid,
         owner: CounterOwner,
         name: &str,
-        ask: CounterAsk,
+        ask: CounterOperation,
         cx: &mut Cx<'_>,
     ) {
         let who = owner.member.as_ref().and_then(Address::uuid).unwrap_or(from);
@@ -346,11 +331,11 @@ impl Serving {
                 outcome
             }
         };
-        if ask == CounterAsk::Delete && !capabilities::is_rgroups(from) {
+        if ask == CounterOperation::Delete && !capabilities::is_rgroups(from) {
             return;
         }
         let answer = match outcome {
-            _ if ask == CounterAsk::Function => {
+            _ if ask == CounterOperation::Function => {
                 let error =
                     "the coordinator is no JGroups member, and cannot run a function of Java";
                 CounterPayload::Failed { owner, error: Some(error.into()) }
@@ -508,7 +493,7 @@ impl Serving {
     /// A JGroups member has become coordinator.
     pub(super) fn reconcile(&mut self, from: Uuid, theirs: &[NamedCounter], cx: &mut Cx<'_>) {
         let newer = self.copy.table.newer_than(theirs);
-        cx.send_down(message(from, CounterPayload::Newer(newer).to_bytes()));
+        cx.send_down(message(from, CounterPayload::ReconcileResponse(newer).to_bytes()));
     }
 
     /// A JGroups member has said what is newer there.

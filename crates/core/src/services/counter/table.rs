@@ -2,15 +2,10 @@
 //! and put together when the coordinator changes.
 
 use crate::Uuid;
-use crate::wire::CounterAsk;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::NamedCounter;
-use crate::wire::Reader;
-use crate::wire::WriteExt;
-use crate::wire::Writer;
+use crate::wire::{
+    CounterOperation, Decode, DecodeErrorKind, Decoded, Encode, NamedCounter, Reader, WriteExt,
+    Writer,
+};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -70,7 +65,7 @@ impl Table {
         owner: Uuid,
         request: i64,
         name: &str,
-        ask: CounterAsk,
+        ask: CounterOperation,
     ) -> (Outcome, Option<Change>) {
         let known = self.counters.get(name).copied();
         let version = known.map_or(0, |s| s.version);
@@ -83,29 +78,29 @@ impl Table {
         let same = |value| (Outcome::Done { value, version }, None);
         let Some(value) = known.and_then(|s| s.value) else {
             return match ask {
-                CounterAsk::GetOrCreate(initial) => changed(Some(initial), initial),
-                CounterAsk::Delete => (Outcome::Done { value: 0, version }, None),
-                CounterAsk::Set(_)
-                | CounterAsk::CompareAndSet { .. }
-                | CounterAsk::AddAndGet(_)
-                | CounterAsk::Function => (Outcome::NotFound, None),
+                CounterOperation::GetOrCreate(initial) => changed(Some(initial), initial),
+                CounterOperation::Delete => (Outcome::Done { value: 0, version }, None),
+                CounterOperation::Set(_)
+                | CounterOperation::CompareAndSet { .. }
+                | CounterOperation::AddAndGet(_)
+                | CounterOperation::Function => (Outcome::NotFound, None),
             };
         };
         match ask {
-            CounterAsk::GetOrCreate(_) | CounterAsk::AddAndGet(0) | CounterAsk::Function => {
-                same(value)
-            }
-            CounterAsk::Delete => changed(None, value),
-            CounterAsk::Set(new) => changed(Some(new), new),
-            CounterAsk::AddAndGet(delta) => {
+            CounterOperation::GetOrCreate(_)
+            | CounterOperation::AddAndGet(0)
+            | CounterOperation::Function => same(value),
+            CounterOperation::Delete => changed(None, value),
+            CounterOperation::Set(new) => changed(Some(new), new),
+            CounterOperation::AddAndGet(delta) => {
                 let sum = value.wrapping_add(delta);
                 changed(Some(sum), sum)
             }
-            CounterAsk::CompareAndSet { expected, update } if expected == value => {
+            CounterOperation::CompareAndSet { expected, update } if expected == value => {
                 changed(Some(update), value)
             }
             // It is remembered too: carried out later it might succeed.
-            CounterAsk::CompareAndSet { .. } => {
+            CounterOperation::CompareAndSet { .. } => {
                 let state = State { value: Some(value), version };
                 let outcome = Outcome::Done { value, version };
                 (outcome, Some(Change { name: name.into(), state, owner, request, value }))

@@ -1,30 +1,15 @@
 //! The half of every member: what it has, what it waits for, and what it has lost.
 
-use super::DEADLINE;
-use super::LockCall;
-use super::LockFailure;
-use super::LockLoss;
-use super::LockName;
-use super::LockWait;
-use super::MAX_NAME;
-use super::Number;
-use super::TRUST;
-use super::payload::Claim;
-use super::payload::ClaimState;
-use super::payload::LockPayload;
-use super::payload::Step;
+use super::payload::{Claim, ClaimState, LockPayload, Step};
 use super::status::Asking;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Duration;
-use crate::OpId;
-use crate::OpResult;
-use crate::PrimaryStatus;
-use crate::SendToken;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::{
+    Acquire, DEADLINE, GetStatus, LockFailure, LockLoss, LockLost, LockName, MAX_NAME, Number,
+    Release, SERVICE, TRUST,
+};
+use crate::{
+    AppEvent, Cx, Duration, Notice, OpId, Operation, PrimaryStatus, SendToken, Time, Uuid, View,
+    ViewId,
+};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -122,26 +107,28 @@ impl Holding {
         self.claims.is_none()
     }
 
-    pub(super) fn call(&mut self, call: &LockCall, cx: &mut Cx<'_>) {
-        match call {
-            LockCall::Acquire { op, name, wait } => self.acquire(*op, name, *wait, cx),
-            LockCall::Release { op, hold } => self.give_back(*op, *hold, cx),
-            LockCall::Ask { op, name, timeout } => self.ask(*op, name, *timeout, cx),
+    pub(super) fn call(&mut self, operation: &Operation, cx: &mut Cx<'_>) {
+        let Operation { op, timeout, ref body, .. } = *operation;
+        if let (Some(op), Some(request)) = (op, body.get()) {
+            self.acquire(op, request, timeout, cx);
+        } else if let (Some(op), Some(GetStatus { name })) = (op, body.get()) {
+            self.ask(op, name, timeout.unwrap_or(NOW), cx);
+        } else if let Some(Release { hold }) = body.get() {
+            self.give_back(op, *hold, cx);
+        } else {
+            cx.reject(op, SERVICE);
         }
     }
 
-    fn acquire(&mut self, op: OpId, name: &LockName, wait: LockWait, cx: &mut Cx<'_>) {
+    fn acquire(&mut self, op: OpId, request: &Acquire, timeout: Option<Duration>, cx: &mut Cx<'_>) {
+        let name = &request.name;
         let token = cx.app_token(op);
         if let Some(why) = self.refusal(name, cx) {
-            return cx.resolve_service(token, OpResult::Locked(Err(why)));
+            return cx.complete::<Acquire>(token, Err(why));
         }
-        let now_or_never = wait == LockWait::NotAtAll;
-        let until = match wait {
-            LockWait::Forever => None,
-            LockWait::For(t) => Some(cx.now + t),
-            // Asking takes its time too.
-            LockWait::NotAtAll => Some(cx.now + NOW),
-        };
+        let now_or_never = !request.wait;
+        // Even without queueing, the request takes a round trip.
+        let until = if now_or_never { Some(NOW) } else { timeout }.map(|t| cx.now + t);
         self.last += 1;
         let state = State::Waiting { token, ticket: None, now_or_never, until };
         self.wants.insert(self.last, Want { op, name: name.clone(), told: false, state });
@@ -168,7 +155,7 @@ impl Holding {
     fn ask(&mut self, op: OpId, name: &LockName, timeout: Duration, cx: &mut Cx<'_>) {
         if let Some(why) = self.refusal(name, cx) {
             let token = cx.app_token(op);
-            return cx.resolve_service(token, OpResult::LockStatus(Err(why)));
+            return cx.complete::<GetStatus>(token, Err(why));
         }
         let step = self.asking.ask(op, name, cx.now + timeout, cx);
         if self.is_ready() {
@@ -210,7 +197,7 @@ impl Holding {
             if let Some(token) = token {
                 let why =
                     if self.view.is_none() { LockFailure::Closed } else { LockFailure::NotHeld };
-                cx.resolve_service(token, OpResult::Unlocked(Err(why)));
+                cx.complete::<Release>(token, Err(why));
             }
             return;
         };
@@ -319,7 +306,7 @@ impl Holding {
             let was = core::mem::replace(&mut want.state, State::Held { fence });
             if let State::Granted { token, .. } = was {
                 self.counters.acquired += 1;
-                cx.resolve_service(token, OpResult::Locked(Ok(fence)));
+                cx.complete::<Acquire>(token, Ok(fence));
             }
         }
     }
@@ -327,7 +314,7 @@ impl Holding {
     fn refused(&mut self, number: Number, why: LockFailure, cx: &mut Cx<'_>) {
         match self.wants.remove(&number) {
             Some(Want { state: State::Waiting { token, .. }, .. }) => {
-                cx.resolve_service(token, OpResult::Locked(Err(why)));
+                cx.complete::<Acquire>(token, Err(why));
             }
             Some(want) => {
                 self.wants.insert(number, want);
@@ -340,7 +327,7 @@ impl Holding {
         if let Some(Want { state: State::Releasing { token: Some(token) }, .. }) =
             self.wants.remove(&number)
         {
-            cx.resolve_service(token, OpResult::Unlocked(Ok(())));
+            cx.complete::<Release>(token, Ok(()));
         }
     }
 
@@ -352,7 +339,7 @@ impl Holding {
             State::Held { .. } => {
                 self.counters.lost += 1;
                 want.state = State::Releasing { token: None };
-                cx.notify_app(AppEvent::LockLost { hold, why });
+                cx.notify_app(AppEvent::Notice(Notice::new(SERVICE, LockLost { hold, why })));
             }
             State::Releasing { .. } => {}
             State::Waiting { .. } | State::Granted { .. } => return,
@@ -412,7 +399,7 @@ impl Holding {
         let Some(want) = self.wants.values_mut().find(|w| waits(w)) else { return false };
         let was = core::mem::replace(&mut want.state, State::Releasing { token: None });
         if let State::Releasing { token: Some(token) } = was {
-            cx.resolve_service(token, OpResult::Unlocked(Err(LockFailure::Withdrawn)));
+            cx.complete::<Release>(token, Err(LockFailure::Withdrawn));
         }
         true
     }
@@ -422,7 +409,7 @@ impl Holding {
         let was = core::mem::replace(&mut want.state, State::Releasing { token: None });
         match was {
             State::Waiting { token, .. } | State::Granted { token, .. } => {
-                cx.resolve_service(token, OpResult::Locked(Err(why)));
+                cx.complete::<Acquire>(token, Err(why));
                 self.tell(number, cx);
             }
             other @ (State::Held { .. } | State::Releasing { .. }) => want.state = other,
@@ -464,14 +451,17 @@ impl Holding {
         for want in core::mem::take(&mut self.wants).into_values() {
             match want.state {
                 State::Waiting { token, .. } | State::Granted { token, .. } => {
-                    cx.resolve_service(token, OpResult::Locked(Err(LockFailure::Closed)));
+                    cx.complete::<Acquire>(token, Err(LockFailure::Closed));
                 }
                 State::Held { .. } => {
                     self.counters.lost += 1;
-                    cx.notify_app(AppEvent::LockLost { hold: want.op, why: LockLoss::Closed });
+                    cx.notify_app(AppEvent::Notice(Notice::new(
+                        SERVICE,
+                        LockLost { hold: want.op, why: LockLoss::Closed },
+                    )));
                 }
                 State::Releasing { token: Some(token) } => {
-                    cx.resolve_service(token, OpResult::Unlocked(Err(LockFailure::Closed)));
+                    cx.complete::<Release>(token, Err(LockFailure::Closed));
                 }
                 State::Releasing { token: None } => {}
             }

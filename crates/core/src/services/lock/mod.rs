@@ -1,5 +1,5 @@
 //! LOCK: locks and semaphores that all members share. JGroups had CENTRAL_LOCK and has nothing now;
-//! the wire format is ours (docs/wire-extensions.md).
+//! the wire format is ours (docs/reference/wire-extensions.md).
 //!
 //! The first member of the view that has LOCK is the *keeper*: it says who has what ([`server`]). All
 //! others tell it what they want, and what they have ([`client`]). The keeper has no memory that must
@@ -22,32 +22,16 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
 use self::client::Holding;
 pub(super) use self::payload::LockPayload;
 use self::server::Keeping;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::OpId;
-use crate::Protocol;
-use crate::Query;
-use crate::Spec;
-use crate::TimerKey;
-use crate::Uuid;
-use crate::View;
 use crate::types::capabilities;
-use crate::wire::Decode;
-use crate::wire::ProtId;
+use crate::wire::{Decode, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, DropReason, Event, Facility, Flow, FlowEvent, Interests,
+    MembershipEvent, OpId, Operation, Protocol, SendRefusal, ServiceId, ServiceRequest, Spec,
+    TimerKey, Uuid, View,
+};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -70,35 +54,64 @@ pub struct LockName {
     pub permits: Option<u32>,
 }
 
-/// Something that the application wants of a lock.
+/// The id of the lock service.
+pub const SERVICE: ServiceId = ServiceId("LOCK");
+
+/// Acquires a lock or a permit, and yields its fencing token. The operation's id identifies the
+/// grant from then on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LockCall {
-    /// To have it. Answered with [`OpResult::Locked`](crate::OpResult).
-    Acquire {
-        /// The call; what is had is named by it from then on.
-        op: OpId,
-        /// Which.
-        name: LockName,
-        /// How long to wait for it.
-        wait: LockWait,
-    },
-    /// To have it no more. Answered with [`OpResult::Unlocked`](crate::OpResult) when the keeper
-    /// knows.
-    Release {
-        /// The call, if somebody waits for it.
-        op: Option<OpId>,
-        /// The call by which it was acquired.
-        hold: OpId,
-    },
-    /// To know who has it. Answered with [`OpResult::LockStatus`](crate::OpResult).
-    Ask {
-        /// The call.
-        op: OpId,
-        /// Which.
-        name: LockName,
-        /// How long the keeper may take to answer.
-        timeout: Duration,
-    },
+pub struct Acquire {
+    /// The lock or semaphore.
+    pub name: LockName,
+    /// Whether to queue for it. Otherwise a held lock fails with [`LockFailure::Taken`].
+    pub wait: bool,
+}
+
+impl ServiceRequest for Acquire {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = Result<u64, LockFailure>;
+}
+
+/// Releases a grant. Completes when the lock server has confirmed it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Release {
+    /// The operation that acquired it.
+    pub hold: OpId,
+}
+
+impl ServiceRequest for Release {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = Result<(), LockFailure>;
+}
+
+/// Queries the lock server for the holders of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GetStatus {
+    /// The lock or semaphore.
+    pub name: LockName,
+}
+
+impl ServiceRequest for GetStatus {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = Result<LockStatus, LockFailure>;
+}
+
+/// The notice that a grant was lost before it was released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LockLost {
+    /// The operation that acquired it.
+    pub hold: OpId,
+    /// The cause.
+    pub why: LockLoss,
+}
+
+impl From<SendRefusal> for LockFailure {
+    fn from(why: SendRefusal) -> Self {
+        match why {
+            SendRefusal::NoService(_) => Self::NotInStack,
+            _ => Self::Closed,
+        }
+    }
 }
 
 /// Who has a lock, or permits of a semaphore, as its keeper saw it when it answered.
@@ -128,17 +141,6 @@ pub struct LockHolder {
 
 /// An answer names so many holders at most.
 pub const MOST_NAMED: usize = 1_000;
-
-/// How long somebody waits for a lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockWait {
-    /// Until it is had.
-    Forever,
-    /// So long at most.
-    For(Duration),
-    /// It is had if it can be had at once, and the answer is [`LockFailure::Taken`] otherwise.
-    NotAtAll,
-}
 
 /// Why a lock is not had, or not given back.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -265,7 +267,7 @@ impl Protocol for Lock {
                 events: true,
                 ..Interests::default()
             },
-            provides: &[Facility::Locks],
+            provides: &[Facility::Service(SERVICE)],
             needs_below: &[Facility::Membership, Facility::ReliableUnicast],
             needs_above: &[],
         }
@@ -305,19 +307,23 @@ impl Protocol for Lock {
         self.settle_own(cx);
     }
 
+    fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        self.holding.call(&operation, cx);
+        self.settle_own(cx);
+    }
+
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         match (dir, ev) {
-            (Dir::Down, Event::Lock(call)) => {
-                self.holding.call(call, cx);
-                self.settle_own(cx);
-                return Flow::Stop;
-            }
             (Dir::Down, Event::Flow(FlowEvent::Withdraw { op, .. })) => {
                 let ours = self.holding.withdraw(*op, cx);
                 self.settle_own(cx);
                 return if ours { Flow::Stop } else { Flow::Pass };
             }
-            (Dir::Down, Event::Membership(MembershipEvent::Closing) | Event::Membership(MembershipEvent::Disconnect)) => self.holding.close(cx),
+            (
+                Dir::Down,
+                Event::Membership(MembershipEvent::Closing)
+                | Event::Membership(MembershipEvent::Disconnect),
+            ) => self.holding.close(cx),
             (Dir::Up, Event::Membership(MembershipEvent::View(view))) => self.install(view, cx),
             (Dir::Up, Event::Membership(MembershipEvent::Primary(_))) => {
                 self.holding.primacy_changed(cx);
@@ -339,13 +345,6 @@ impl Protocol for Lock {
             }
         }
         self.settle_own(cx);
-    }
-
-    fn answer(&self, query: &Query<'_>, _group: &Group) -> Option<Replied> {
-        match query {
-            Query::Offers(Facility::Locks, reply) => reply.send(true),
-            _ => None,
-        }
     }
 
     fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {

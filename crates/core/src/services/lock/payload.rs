@@ -1,24 +1,11 @@
 //! What members and the keeper tell each other: payloads under the header of COUNTER whose first byte
 //! is 4, which JGroups never sends. They go to members of the capability only.
 
-use super::LockHolder;
-use super::LockName;
-use super::LockStatus;
-use super::MAX_NAME;
-use super::Number;
-use crate::Uuid;
-use crate::ViewId;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::WriteExt;
-use crate::wire::Writer;
-use crate::wire::{self};
+use super::{LockHolder, LockName, LockStatus, MAX_NAME, Number};
+use crate::wire::{
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Header, ProtId, Reader, WriteExt, Writer,
+};
+use crate::{Uuid, ViewId, wire};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;

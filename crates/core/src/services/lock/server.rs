@@ -1,20 +1,9 @@
 //! The keeper: who has what, who waits, in which order.
 
-use super::Asker;
-use super::LockHolder;
-use super::LockName;
-use super::LockStatus;
-use super::MOST_NAMED;
-use super::payload::Claim;
-use super::payload::ClaimState;
-use super::payload::LockPayload;
-use super::payload::Step;
-use crate::Cx;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::payload::{Claim, ClaimState, LockPayload, Step};
+use super::{Asker, LockHolder, LockName, LockStatus, MOST_NAMED};
 use crate::types::capabilities;
+use crate::{Cx, Time, Uuid, View, ViewId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;

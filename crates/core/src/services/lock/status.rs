@@ -1,16 +1,9 @@
 //! Who has a lock: the half of who asks. What the keeper answers was true when it answered; nothing
 //! is kept, and a question is put again until it is answered or its time is over.
 
-use super::LockFailure;
-use super::LockName;
-use super::LockStatus;
-use super::Number;
 use super::payload::Step;
-use crate::Cx;
-use crate::OpId;
-use crate::OpResult;
-use crate::SendToken;
-use crate::Time;
+use super::{GetStatus, LockFailure, LockName, LockStatus, Number};
+use crate::{Cx, OpId, SendToken, Time};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -51,7 +44,7 @@ impl Asking {
 
     pub(super) fn answered(&mut self, number: Number, status: LockStatus, cx: &mut Cx<'_>) {
         if let Some(q) = self.open.remove(&number) {
-            cx.resolve_service(q.token, OpResult::LockStatus(Ok(status)));
+            cx.complete::<GetStatus>(q.token, Ok(status));
         }
     }
 
@@ -76,7 +69,7 @@ impl Asking {
     fn end(&mut self, is: impl Fn(&Question) -> bool, why: &LockFailure, cx: &mut Cx<'_>) -> bool {
         let over: Vec<Number> = self.open.iter().filter(|(_, q)| is(q)).map(|(n, _)| *n).collect();
         for q in over.iter().filter_map(|n| self.open.remove(n)) {
-            cx.resolve_service(q.token, OpResult::LockStatus(Err(why.clone())));
+            cx.complete::<GetStatus>(q.token, Err(why.clone()));
         }
         !over.is_empty()
     }

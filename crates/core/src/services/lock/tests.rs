@@ -1,27 +1,15 @@
 //! Locks at several members on a network without delay, with everything lost that a test names.
 
-use crate::MembershipEvent;
-use super::payload::Claim;
-use super::payload::ClaimState;
-use super::payload::LockPayload;
-use super::payload::Step;
+use super::payload::{Claim, ClaimState, LockPayload, Step};
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::GroupChange;
-use crate::OpResult;
-use crate::PrimaryClaim;
-use crate::PrimaryStatus;
-use crate::View;
-use crate::ViewId;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::primary::Minority;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::pass_time;
-use crate::wire::Encode;
-use crate::wire::Message;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::testing::solo::{Solo, exchange, pass_time};
+use crate::types::group::Minority;
+use crate::wire::{Encode, Message};
+use crate::{
+    AppEvent, Command, GroupChange, MembershipEvent, OpResult, PrimaryClaim, PrimaryStatus, View,
+    ViewId,
+};
 use alloc::boxed::Box;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -102,28 +90,28 @@ impl Locks {
         self.step();
     }
 
-    fn acquire(&mut self, i: usize, name: LockName, wait: LockWait) -> OpId {
+    fn acquire(&mut self, i: usize, name: LockName, within: Option<Duration>) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
-        self.submit(i, Command::Lock(LockCall::Acquire { op, name, wait }));
+        self.submit(i, Acquire { name, wait: within != Some(Duration::ZERO) }.command(op, within));
         op
     }
 
     fn lock(&mut self, i: usize) -> OpId {
-        self.acquire(i, lock("l"), LockWait::Forever)
+        self.acquire(i, lock("l"), None)
     }
 
     fn unlock(&mut self, i: usize, hold: OpId) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
-        self.submit(i, Command::Lock(LockCall::Release { op: Some(op), hold }));
+        self.submit(i, Release { hold }.command(op, None));
         op
     }
 
     fn ask(&mut self, i: usize, timeout: Duration) -> OpId {
         self.last_op += 1;
         let op = OpId(self.last_op);
-        self.submit(i, Command::Lock(LockCall::Ask { op, name: lock("l"), timeout }));
+        self.submit(i, GetStatus { name: lock("l") }.command(op, Some(timeout)));
         op
     }
 
@@ -150,16 +138,17 @@ impl Locks {
         for (member, told) in self.members.iter_mut().zip(&mut self.told) {
             for ev in member.told() {
                 told.extend(match ev {
-                    AppEvent::Resolved { op, result: OpResult::Locked(r) } => {
-                        Some((op, Told::Locked(r)))
+                    AppEvent::Resolved { op, result: OpResult::Service(r) } => {
+                        let result = r.get().cloned().map(Told::Locked);
+                        let result = result.or(r.get().cloned().map(Told::Unlocked));
+                        Some((op, result.or(r.take().map(Told::Status)).expect("a lock result")))
                     }
-                    AppEvent::Resolved { op, result: OpResult::Unlocked(r) } => {
-                        Some((op, Told::Unlocked(r)))
+                    AppEvent::Resolved { op, result: OpResult::Refused(why) } => {
+                        Some((op, Told::Locked(Err(why.into()))))
                     }
-                    AppEvent::Resolved { op, result: OpResult::LockStatus(r) } => {
-                        Some((op, Told::Status(r)))
+                    AppEvent::Notice(notice) => {
+                        notice.body.take().map(|LockLost { hold, why }| (hold, Told::Lost(why)))
                     }
-                    AppEvent::LockLost { hold, why } => Some((hold, Told::Lost(why))),
                     _ => None,
                 });
             }
@@ -217,17 +206,17 @@ fn one_has_it_and_the_others_get_it_in_the_order_in_which_they_asked() {
 #[test]
 fn locks_of_other_names_have_nothing_to_do_with_it() {
     let mut g = Locks::new(2);
-    let a = g.acquire(0, lock("a"), LockWait::Forever);
-    let b = g.acquire(1, lock("b"), LockWait::Forever);
+    let a = g.acquire(0, lock("a"), None);
+    let b = g.acquire(1, lock("b"), None);
     assert!(g.token(0, a).is_some() && g.token(1, b).is_some());
 }
 
 #[test]
 fn what_cannot_be_had_at_once_is_refused_to_who_does_not_wait() {
     let mut g = Locks::new(3);
-    let first = g.acquire(1, lock("l"), LockWait::NotAtAll);
+    let first = g.acquire(1, lock("l"), Some(Duration::ZERO));
     assert!(g.token(1, first).is_some());
-    let second = g.acquire(2, lock("l"), LockWait::NotAtAll);
+    let second = g.acquire(2, lock("l"), Some(Duration::ZERO));
     assert_eq!(g.last(2, second), Some(Told::Locked(Err(LockFailure::Taken))));
 }
 
@@ -235,7 +224,7 @@ fn what_cannot_be_had_at_once_is_refused_to_who_does_not_wait() {
 fn a_wait_ends_at_its_deadline_and_is_granted_to_nobody_later() {
     let mut g = Locks::new(3);
     let has = g.lock(1);
-    let op = g.acquire(2, lock("l"), LockWait::For(5 * SECOND));
+    let op = g.acquire(2, lock("l"), Some(5 * SECOND));
     g.run(5 * SECOND - Duration::from_millis(1));
     assert_eq!(g.last(2, op), None);
     g.run(Duration::from_millis(1));
@@ -373,12 +362,11 @@ fn a_grant_waits_until_the_view_is_known_to_be_the_primary_one() {
 fn as_many_as_there_are_permits_have_a_semaphore() {
     let mut g = Locks::new(3);
     let of = |permits| LockName { name: "s".into(), permits: Some(permits) };
-    let has: Vec<(usize, OpId)> =
-        [0, 1].map(|i| (i, g.acquire(i, of(2), LockWait::Forever))).into();
-    let waits = g.acquire(2, of(2), LockWait::Forever);
+    let has: Vec<(usize, OpId)> = [0, 1].map(|i| (i, g.acquire(i, of(2), None))).into();
+    let waits = g.acquire(2, of(2), None);
     assert!(has.iter().all(|(i, op)| g.token(*i, *op).is_some()));
     assert_eq!(g.last(2, waits), None);
-    let other = g.acquire(2, of(3), LockWait::Forever);
+    let other = g.acquire(2, of(3), None);
     let told = LockFailure::OtherPermits { permits: 2 };
     assert_eq!(g.last(2, other), Some(Told::Locked(Err(told))));
     g.unlock(has[1].0, has[1].1);
@@ -481,9 +469,9 @@ fn of_very_many_holders_an_answer_names_some() {
     let mut g = Locks::new(1);
     let of = LockName { name: "s".into(), permits: Some(u32::MAX) };
     for _ in 0..=MOST_NAMED {
-        g.acquire(0, of.clone(), LockWait::Forever);
+        g.acquire(0, of.clone(), None);
     }
-    g.submit(0, Command::Lock(LockCall::Ask { op: OpId(0), name: of, timeout: SECOND }));
+    g.submit(0, GetStatus { name: of }.command(OpId(0), Some(SECOND)));
     let Some(Told::Status(Ok(status))) = g.last(0, OpId(0)) else { panic!("no answer") };
     assert_eq!((status.holders.len(), status.held), (MOST_NAMED, MOST_NAMED as u32 + 1));
     assert!(status.holders.is_sorted_by_key(|h| h.token));

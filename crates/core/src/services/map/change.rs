@@ -1,9 +1,6 @@
 //! Changes, and the calls that carry them.
 
-use crate::wire::Method;
-use crate::wire::MethodCall;
-use crate::wire::Value;
-use crate::wire::java_map;
+use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
@@ -57,6 +54,8 @@ pub enum Change {
     },
     /// All keys are gone.
     Clear,
+    /// Removes all entries of the named map; see [`Namespace`](super::Namespace).
+    ClearNamed(alloc::string::String),
 }
 
 /// Why a key or a value cannot be in a map, or a call changes none.
@@ -72,6 +71,8 @@ pub enum Unusable {
     Call,
     /// What `putAll` is called with is no java.util.HashMap of values.
     NoMap,
+    /// The key has the prefix that is reserved for named maps.
+    Reserved,
 }
 
 impl fmt::Display for Unusable {
@@ -80,6 +81,7 @@ impl fmt::Display for Unusable {
             Unusable::Null => "null can be neither key nor value",
             Unusable::Object => "an object of JGroups or Java can be no key",
             Unusable::TooLong => "a text over 32,767 bytes must be ASCII",
+            Unusable::Reserved => "the key has a prefix that is reserved for named maps",
             Unusable::Call => "no such method of a map, or not called like that",
             Unusable::NoMap => {
                 "only a java.util.HashMap of boxed numbers, strings and byte arrays can be put"
@@ -97,6 +99,8 @@ const REMOVE_IF_EQUALS: i16 = 5;
 const REPLACE: i16 = 6;
 const REPLACE_IF_EQUALS: i16 = 7;
 const CLEAR: i16 = 8;
+/// An rgroups extension.
+const CLEAR_NAMED: i16 = 9;
 
 impl Change {
     /// A call that every map carries out and that changes none: a value is replaced by itself.
@@ -110,7 +114,7 @@ impl Change {
     /// The numbers of the methods that carry changes.
     #[must_use]
     pub fn methods() -> core::ops::RangeInclusive<i16> {
-        PUT..=CLEAR
+        PUT..=CLEAR_NAMED
     }
 
     /// The change that this method with these arguments is.
@@ -119,6 +123,7 @@ impl Change {
     /// If it is none, or one that is not possible.
     pub fn of_call(method: i16, args: Vec<Value>) -> Result<Self, Unusable> {
         let change = match (method, <[Value; 1]>::try_from(args)) {
+            (CLEAR_NAMED, Ok([Value::Str(name)])) => Change::ClearNamed(name),
             (REMOVE, Ok([key])) => Change::Remove { key },
             (PUT_ALL, Ok([Value::Java(stream)])) => {
                 Change::PutAll(java_map::read(&stream).map_err(|_| Unusable::NoMap)?)
@@ -165,6 +170,7 @@ impl Change {
                 (REPLACE_IF_EQUALS, vec![key.clone(), expected.clone(), value.clone()])
             }
             Change::Clear => (CLEAR, vec![]),
+            Change::ClearNamed(name) => (CLEAR_NAMED, vec![Value::Str(name.clone())]),
         };
         Ok(MethodCall { method: Method::Numbered(method), args })
     }
@@ -190,6 +196,7 @@ impl Change {
                 check_value(value)
             }
             Change::Clear => Ok(()),
+            Change::ClearNamed(name) => check_value(&Value::Str(name.clone())),
         }
     }
 
@@ -204,7 +211,7 @@ impl Change {
             Change::RemoveIfEquals { .. } => "remove if equal",
             Change::Replace { .. } => "replace",
             Change::ReplaceIfEquals { .. } => "replace if equal",
-            Change::Clear => "clear",
+            Change::Clear | Change::ClearNamed(_) => "clear",
         }
     }
 }

@@ -5,16 +5,10 @@
 //! after it if the view has changed meanwhile. A member that was cut off has carried its own change out too,
 //! and to it all others have left.
 
-use super::Change;
-use super::Standing;
-use super::Unusable;
+use super::{Change, Standing, Unusable};
 use crate::Uuid;
-use crate::services::rpc::Failure;
-use crate::services::rpc::MemberResponse;
-use crate::services::rpc::Reply;
-use crate::services::rpc::Status;
-use crate::wire::MethodCall;
-use crate::wire::Value;
+use crate::services::rpc::{Failure, MemberResponse, Reply, Status};
+use crate::wire::{MethodCall, Value};
 use alloc::vec::Vec;
 
 /// One change on its way.

@@ -4,25 +4,15 @@
 //! Where the last of these is delivered, which is the same place everywhere, each takes the [`Mark`] of its
 //! copy and says that. All have the same marks, and so make the same [`Choice`].
 
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::services::rpc::Invocation;
-use crate::wire::Method;
-use crate::wire::MethodCall;
-use crate::wire::Value;
+use crate::wire::{Method, MethodCall, Value};
+use crate::{Uuid, View, ViewId};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 /// The method that carries a [`Word`]; those of `ReplicatedHashMap` end at 8.
-pub(super) const COMPARE: i16 = 0x5247;
-
-/// Whether a request is no change, so that no state contains it.
-pub(crate) fn is_comparison(ask: &Invocation) -> bool {
-    matches!(ask, Invocation::Values(call) if call.method == Method::Numbered(COMPARE))
-}
+pub(super) const COMPARE: i16 = crate::services::rpc::CONTROL_METHOD;
 
 /// What a member says of its copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

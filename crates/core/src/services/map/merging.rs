@@ -1,7 +1,6 @@
 //! Whose copy goes on after a merge.
 
-use crate::Uuid;
-use crate::View;
+use crate::{Uuid, View};
 use alloc::vec::Vec;
 
 /// A part of a group before a merge, with those of its members that are in the merged view.

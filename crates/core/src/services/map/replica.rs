@@ -1,9 +1,7 @@
 //! One member's copy.
 
-use super::Change;
-use super::Unusable;
-use crate::wire::Value;
-use crate::wire::java_map;
+use super::{Change, Namespace, Unusable};
+use crate::wire::{Value, java_map};
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -146,15 +144,19 @@ impl Replica {
                 }
                 Value::Bool(equal)
             }
-            Change::Clear => {
-                let gone = core::mem::take(&mut self.entries).into_values();
-                let gone =
-                    gone.map(|e| Difference { key: e.key, before: Some(e.value), now: None });
-                differences.extend(gone);
-                Value::Null
-            }
+            Change::Clear => self.clear(&Namespace::default(), &mut differences),
+            Change::ClearNamed(name) => self.clear(&Namespace::named(&name), &mut differences),
         };
         Carried { reply, differences }
+    }
+
+    fn clear(&mut self, map: &Namespace, differences: &mut Vec<Difference>) -> Value {
+        let (gone, kept): (BTreeMap<_, _>, _) =
+            core::mem::take(&mut self.entries).into_iter().partition(|(_, e)| map.contains(&e.key));
+        self.entries = kept;
+        let removed = |e: Entry| Difference { key: e.key, before: Some(e.value), now: None };
+        differences.extend(gone.into_values().map(removed));
+        Value::Null
     }
 
     /// Gives a key a value, or none. Returns the one from before.
@@ -226,7 +228,7 @@ fn encoding(key: &Value) -> Vec<u8> {
     out
 }
 
-/// Members compare sums of these, so it is part of the wire format (docs/wire-extensions.md).
+/// Members compare sums of these, so it is part of the wire format (docs/reference/wire-extensions.md).
 fn hash(encoded_key: &[u8], value: &Value) -> u64 {
     xxh64(&encoding(value), xxh64(encoded_key, 0))
 }

@@ -4,57 +4,30 @@
 //! that goes on, their answers wait: they may be wrong, and to the caller an answer means that the change is
 //! safe here.
 
-use super::Change;
-use super::Difference;
-use super::Lost;
-use super::Replica;
-use super::Unsuitable;
-use super::Unusable;
-use super::comparison::COMPARE;
-use super::comparison::Choice;
-use super::comparison::Mark;
-use super::comparison::Word;
-use super::comparison::Words;
-use super::surviving_part;
-use crate::OpId;
-use crate::PrimaryStatus;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
-use crate::plan::StackPlan;
-use crate::services::rpc::Call;
-use crate::services::rpc::CallAnswer;
-use crate::services::rpc::Failure;
-use crate::services::rpc::Invocation;
-use crate::services::rpc::MAX_RUNNING;
-use crate::services::rpc::Reply;
-use crate::services::rpc::Requested;
-use crate::services::rpc::Wait;
+use super::comparison::{COMPARE, Choice, Mark, Word, Words};
+use super::{Change, Difference, Lost, Replica, Unsuitable, Unusable, surviving_part};
+use crate::services::rpc::{
+    Call, CallAnswer, Failure, Invocation, MAX_RUNNING, Reply, Requested, Wait,
+};
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::Method;
-use crate::wire::MethodCall;
-use crate::wire::Value;
+use crate::wire::{Flags, Method, MethodCall, Value};
+use crate::{PrimaryStatus, Uuid, View, ViewId};
 use alloc::collections::VecDeque;
 use alloc::format;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
-use core::time::Duration;
 
 /// Answers that may wait. They count as running requests, and must leave room for the comparison.
 const MOST_WAITING: usize = MAX_RUNNING / 2;
-/// A word is said once, so it waits for credit, or for a primary view, as long as that takes.
-const WORD_WAITS: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// What whoever drives a [`Replicator`] is to do, in this order.
 #[derive(Debug)]
 pub enum Duty {
     /// Answer this request.
     Answer(u64, CallAnswer),
-    /// Make this call, under a name of the driver's choice. Its outcome is of no interest.
+    /// Make this RPC without a timeout: it is not repeated. Its outcome is ignored.
     Call(Call),
     /// Fetch the state of this member, and end with [`Replicator::take`] or [`Replicator::not_fetched`].
     Fetch(Uuid),
@@ -118,13 +91,14 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    /// An empty copy of the member `local`, which runs this stack.
+    /// Creates an empty replica for the member `local`. `has` reports whether its stack contains
+    /// the protocol of a given name.
     #[must_use]
-    pub fn new(local: Uuid, plan: &StackPlan) -> Self {
+    pub fn new(local: Uuid, has: impl Fn(&str) -> bool) -> Self {
         Self {
             local,
-            has_sequencer: plan.find("SEQUENCER").is_some(),
-            has_primary: plan.find("PRIMARY").is_some(),
+            has_sequencer: has("SEQUENCER"),
+            has_primary: has("PRIMARY"),
             replica: Replica::default(),
             view: None,
             primary_status: None,
@@ -167,6 +141,12 @@ impl Replicator {
     /// The next thing to do; to be asked after every input until there is none.
     pub fn poll(&mut self) -> Option<Duty> {
         self.duties.pop_front()
+    }
+
+    /// Returns whether a request is for the map.
+    #[must_use]
+    pub fn handles(r: &Requested) -> bool {
+        r.ask.number().is_some_and(|n| n == COMPARE || Change::methods().contains(&n))
     }
 
     /// A request of any member.
@@ -310,8 +290,7 @@ impl Replicator {
 
     fn say(&mut self, word: Word, view: &View) {
         let ask = Invocation::Values(word.to_call(view.id));
-        let (op, wait, flags) = (OpId(0), Wait::None, Flags::empty());
-        let call = Call { op, to: None, ask, wait, timeout: WORD_WAITS, flags, filter: None };
+        let call = Call { to: None, ask, wait: Wait::None, flags: Flags::empty(), filter: None };
         self.duties.push_back(Duty::Call(call));
     }
 

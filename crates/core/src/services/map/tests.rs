@@ -3,10 +3,7 @@
 use super::*;
 use crate::View;
 use crate::testing::solo::id;
-use crate::wire::Method;
-use crate::wire::MethodCall;
-use crate::wire::Value;
-use crate::wire::java_map;
+use crate::wire::{Method, MethodCall, Value, java_map};
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -5,40 +5,23 @@
 //! when its mode has the values it asks for, at its deadline, or when the channel is closed; what
 //! comes later is dropped and counted.
 
-use super::Call;
-use super::CallAnswer;
-use super::CallOutcome;
-use super::Filter;
-use super::Invocation;
-use super::MAX_CALLS;
-use super::MemberResponse;
-use super::Status;
-use super::Unreachable;
-use super::Wait;
 use super::forms::Form;
-use super::forms::{self};
-use crate::Cx;
-use crate::Message;
-use crate::OpId;
-use crate::SendRefusal;
-use crate::SendToken;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::{
+    Call, CallAnswer, CallOutcome, Filter, Invocation, MAX_CALLS, MemberResponse, Status,
+    Unreachable, Wait, forms,
+};
 #[cfg(feature = "mutants")]
 use crate::stack::mutants::Mutant;
 use crate::types::capabilities;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::header::CorrelatorHeader;
-use crate::wire::header::CorrelatorKind;
-use crate::wire::{self};
+use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
+use crate::wire::{Address, Body, Flags, Header, Hints, ProtId};
+use crate::{
+    Cx, Dir, FlowEvent, Message, OpId, SendRefusal, SendToken, TimerKey, Uuid, View, ViewId,
+    Withdrawal, wire,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 /// Members, of whom most calls have few.
 type Few = smallvec::SmallVec<[Uuid; 4]>;
@@ -102,35 +85,35 @@ impl Target {
     }
 }
 
-/// Requests of calls are told from other tokens of the entry layer by this bit.
-pub(crate) const REQUEST: u64 = 1 << 63;
-
 impl Calls {
     /// Whether another call can be made.
     pub(crate) fn has_room(&self) -> bool {
         self.pending.len() < MAX_CALLS
     }
 
-    /// Whether this call runs.
-    pub(crate) fn has(&self, op: OpId) -> bool {
-        self.by_op.contains_key(&op)
-    }
-
     /// Makes a call of the entry layer's `token`, and returns the requests, which carry tokens of
     /// their own. A call that has nobody to wait for is over at once.
-    pub(crate) fn begin(&mut self, token: SendToken, call: Call, cx: &mut Cx<'_>) -> Vec<Message> {
+    pub(crate) fn begin(
+        &mut self,
+        op: OpId,
+        token: SendToken,
+        timeout: Duration,
+        call: Call,
+        cx: &mut Cx<'_>,
+    ) -> Vec<Message> {
         self.counters.begun += 1;
         self.last_id += 1;
         let id = self.last_id;
         let (form, targets) = targets(&call, cx);
         let open: Few = targets.iter().filter(|t| t.is_open()).map(|t| t.member).collect();
         let named = targets.len();
-        let Call { op, wait, .. } = call;
+        let wait = call.wait;
         let (filter, view) = (call.filter.clone(), cx.group().view.as_ref().map(|v| v.id));
         let pending = Pending { token, op, wait, filter, form, targets, view, unadmitted: 0 };
         self.pending.insert(id, pending);
         self.by_op.insert(op, id);
-        let requests = self.requests(id, &call, form, &open, named, cx);
+        let body = forms::write_request(&call.ask, form, timeout);
+        let requests = self.requests(id, &call, (form, body), &open, named, cx);
         self.end_if_done(id, cx);
         requests
     }
@@ -142,12 +125,11 @@ impl Calls {
         &mut self,
         id: i64,
         call: &Call,
-        form: Form,
+        (form, body): (Form, Body),
         open: &[Uuid],
         named: usize,
         cx: &mut Cx<'_>,
     ) -> Vec<Message> {
-        let body = forms::write_request(&call.ask, form, call.timeout);
         let members = cx.group().members();
         // What only members of this toolkit understand goes to all only where all are.
         let common = form != Form::Ours || members.iter().all(|m| capabilities::is_rgroups(*m));
@@ -193,13 +175,17 @@ impl Calls {
             message.flags |= Flags::SERIALIZED;
         }
         self.last_key += 1;
-        let key = REQUEST | self.last_key;
+        let key = self.last_key;
         self.unadmitted.insert(key, (id, to));
-        if let Some(pending) = self.pending.get_mut(&id) {
+        let op = self.pending.get_mut(&id).map(|pending| {
             pending.unadmitted += 1;
+            pending.op
+        });
+        if call.wait != Wait::None {
+            message.hints |= Hints::AWAITED;
         }
         let mut message = Message::from(message);
-        message.token = Some(cx.own_token_for(key, Some(call.op)));
+        message.token = Some(cx.own_token_for(key, op));
         message
     }
 
@@ -223,7 +209,7 @@ impl Calls {
             SendRefusal::Closed | SendRefusal::NotPrimary | SendRefusal::TooLarge { .. }
         );
         if nothing_left && of_all {
-            if let Some(pending) = self.remove(id) {
+            if let Some(pending) = self.remove(id, cx) {
                 cx.resolve(pending.token, Err(refused));
             }
             return;
@@ -328,7 +314,7 @@ impl Calls {
 
     /// The caller gave the call up. As [`Calls::expire`] says.
     pub(crate) fn withdraw(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
-        let Some(pending) = self.by_op.get(&op).copied().and_then(|id| self.remove(id)) else {
+        let Some(pending) = self.by_op.get(&op).copied().and_then(|id| self.remove(id, cx)) else {
             return false;
         };
         self.counters.withdrawn += 1;
@@ -340,7 +326,12 @@ impl Calls {
     pub(crate) fn close(&mut self, cx: &mut Cx<'_>) {
         self.by_op.clear();
         for pending in core::mem::take(&mut self.pending).into_values() {
+            let op = pending.op;
+            cx.disarm(TimerKey(op.0));
             cx.resolve(pending.token, Err(SendRefusal::Closed));
+            if pending.unadmitted > 0 {
+                cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause: Withdrawal::Closed });
+            }
         }
     }
 
@@ -356,7 +347,7 @@ impl Calls {
     }
 
     fn end(&mut self, id: i64, cx: &mut Cx<'_>) {
-        let Some(pending) = self.remove(id) else { return };
+        let Some(pending) = self.remove(id, cx) else { return };
         let row = |t: Target| MemberResponse {
             member: t.member,
             status: match t.state {
@@ -365,12 +356,13 @@ impl Calls {
             },
         };
         let rows = pending.targets.into_iter().map(row).collect();
-        cx.resolve_call(pending.token, CallOutcome { rows });
+        cx.complete::<Call>(pending.token, CallOutcome { rows });
     }
 
-    fn remove(&mut self, id: i64) -> Option<Pending> {
+    fn remove(&mut self, id: i64, cx: &mut Cx<'_>) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
         self.by_op.remove(&pending.op);
+        cx.disarm(TimerKey(pending.op.0));
         Some(pending)
     }
 
@@ -409,15 +401,6 @@ impl Pending {
         let error = |t: &Target| matches!(t.state, State::Decided(Status::Failed(_)));
         self.wait == Wait::First && self.targets.iter().any(error)
     }
-}
-
-/// Whether it is the request of a call.
-pub(crate) fn is_request(m: &Message) -> bool {
-    matches!(
-        m.headers.get(ProtId::REQUEST_CORRELATOR),
-        Some(Header::Correlator(h))
-            if h.kind == CorrelatorKind::Request && h.correlator == ProtId::REQUEST_CORRELATOR.0
-    )
 }
 
 /// The header of a request or answer; with `excluded` those ignore it.

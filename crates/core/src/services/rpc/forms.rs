@@ -2,7 +2,7 @@
 //!
 //! Between members of this toolkit both are the bytes of a BytesMessage, as an application's own
 //! would be: nothing in it but its length concerns anybody who is not its receiver
-//! (docs/wire-extensions.md). With members of JGroups requests are ObjectMessages with a MethodCall,
+//! (docs/reference/wire-extensions.md). With members of JGroups requests are ObjectMessages with a MethodCall,
 //! or what a `MessageDispatcher` sends, and the answer has the form of its request.
 //!
 //! | bytes | request in our form |
@@ -16,24 +16,13 @@
 //! | 1 | RSP: 1 bytes, 2 a value; EXC_RSP: 0 error, 1 no such method, 2 overloaded, 3 unreadable, 4 in the state |
 //! | … | 1: the bytes; 2: the value in stream encoding; error: str kind, str words |
 
-use super::CallAnswer;
-use super::Failure;
-use super::Invocation;
-use super::Reply;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::MethodCall;
-use crate::wire::Object;
-use crate::wire::Reader;
-use crate::wire::Value;
-use crate::wire::WriteExt;
-use crate::wire::Writer;
+use super::{CallAnswer, Failure, Invocation, Reply};
 use crate::wire::header::CorrelatorKind;
 use crate::wire::throwable::JavaException;
-use crate::wire::throwable::{self};
-use alloc::string::String;
-use alloc::string::ToString;
+use crate::wire::{
+    Body, Decode, Encode, MethodCall, Object, Reader, Value, WriteExt, Writer, throwable,
+};
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;

@@ -10,23 +10,28 @@
 //! The entry layer owns both halves: requests stand in its lines with all other messages.
 
 pub(crate) mod client;
+mod correlator;
 pub(crate) mod forms;
 pub(crate) mod seen;
 pub(crate) mod server;
 #[cfg(test)]
 mod tests;
 
-use crate::OpId;
-use crate::Time;
-use crate::Uuid;
-use crate::wire::Flags;
-use crate::wire::MethodCall;
-use crate::wire::Value;
+use crate::wire::{Flags, Method, MethodCall, Value};
+use crate::{ServiceId, ServiceRequest, Time, Uuid};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::time::Duration;
+
+pub use correlator::Correlator;
+
+/// The id of the RPC service.
+pub const SERVICE: ServiceId = ServiceId("RPC");
+
+/// The method number reserved for the control traffic of services built on RPC. Such a request is
+/// exempt from [`MAX_CALLS`], and no transferred state contains its effect.
+pub const CONTROL_METHOD: i16 = 0x5247;
 
 /// How many calls of one member may be unanswered; more are refused
 /// ([`SendRefusal::TooManyCalls`](crate::SendRefusal)).
@@ -39,22 +44,37 @@ pub const MAX_RUNNING: usize = 4_096;
 pub const MAX_RUNNING_BYTES: u64 = 64_000_000;
 
 /// A call.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Its name; the outcome comes with it in [`OpResult::Called`](crate::OpResult).
-    pub op: OpId,
     /// Who is called; `None`: every member of the view.
     pub to: Option<Vec<Uuid>>,
     /// What is called.
     pub ask: Invocation,
     /// Whose answers are awaited.
     pub wait: Wait,
-    /// How long the call may take, all waiting included. Members of this toolkit are told.
-    pub timeout: Duration,
     /// Flags of the request, and of the answers.
     pub flags: Flags,
     /// Which values count; `None`: all.
     pub filter: Option<Filter>,
+}
+
+impl ServiceRequest for Call {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = CallOutcome;
+}
+
+/// The application's response to a [`Requested`] notice. Submit it detached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Respond {
+    /// The id of the request.
+    pub request: u64,
+    /// The response.
+    pub answer: CallAnswer,
+}
+
+impl ServiceRequest for Respond {
+    const SERVICE: ServiceId = SERVICE;
+    type Output = ();
 }
 
 /// Says whether the value of a member counts (`RspFilter.isAcceptable`). Equal to its clones only.
@@ -90,6 +110,21 @@ pub enum Invocation {
     },
     /// A method with values in JGroups' encoding, which members of both toolkits understand.
     Values(MethodCall),
+}
+
+impl Invocation {
+    /// Returns the method number, if the method is identified by one.
+    #[must_use]
+    pub fn number(&self) -> Option<i16> {
+        match self {
+            Invocation::Values(MethodCall { method: Method::Numbered(n), .. }) => Some(*n),
+            Invocation::Values(_) | Invocation::Bytes { .. } => None,
+        }
+    }
+
+    fn is_control(&self) -> bool {
+        self.number() == Some(CONTROL_METHOD)
+    }
 }
 
 /// Whose answers a call waits for.

@@ -5,10 +5,8 @@
 //! last few thousand numbers are kept, and what is older than all of them counts as seen: a request
 //! that late is not carried out, and its caller learns of it by its deadline.
 
-use crate::Uuid;
-use crate::View;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::{Uuid, View};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// Numbers that are kept of one caller.

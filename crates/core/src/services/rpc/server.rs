@@ -4,33 +4,20 @@
 //! once. Too many at a time are refused with an answer that says so, which is what bounds the memory
 //! they take.
 
-use super::CallAnswer;
-use super::Failure;
-use super::Invocation;
-use super::MAX_RUNNING;
-use super::MAX_RUNNING_BYTES;
-use super::Reply;
-use super::Requested;
 use super::client::correlator;
 use super::forms::Form;
-use super::forms::{self};
 use super::seen::Seen;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
+use super::{
+    CallAnswer, Failure, Invocation, MAX_RUNNING, MAX_RUNNING_BYTES, Reply, Requested, Respond,
+    SERVICE, forms,
+};
 use crate::stack::size;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Hints;
-use crate::wire::ProtId;
-use crate::wire::header::CorrelatorHeader;
-use crate::wire::header::CorrelatorKind;
-use crate::wire::{self};
-use alloc::boxed::Box;
+use crate::wire::header::{CorrelatorHeader, CorrelatorKind};
+use crate::wire::{Body, Flags, Hints, ProtId};
+use crate::{
+    AnyValue, AppEvent, Command, Cx, Message, Notice, ServiceRequest, Time, Uuid, View, wire,
+};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -106,7 +93,7 @@ impl Serving {
             return caller.answer(CallAnswer::Failed(Failure::Unreadable), cx);
         };
         let replaced = Hints::IN_STATE | Hints::MISSING_FROM_STATE;
-        if m.hints.intersects(replaced) && !crate::services::map::is_comparison(&ask) {
+        if m.hints.intersects(replaced) && !ask.is_control() {
             let included = m.hints.contains(Hints::IN_STATE);
             let failure =
                 if included { Failure::CoveredByState } else { Failure::MissingFromState };
@@ -130,14 +117,8 @@ impl Serving {
     fn tell(&self, ask: Invocation, caller: Caller, until: Option<Time>, cx: &mut Cx<'_>) {
         let (request, from, awaited) = (self.last, caller.member, caller.id != 0);
         let oob = caller.flags.contains(Flags::OOB);
-        cx.notify_app(AppEvent::Requested(Box::new(Requested {
-            request,
-            from,
-            ask,
-            until,
-            awaited,
-            oob,
-        })));
+        let notice = Notice::new(SERVICE, Requested { request, from, ask, until, awaited, oob });
+        cx.notify_app(AppEvent::Notice(Notice { fallback: Some(no_such_method), ..notice }));
     }
 
     /// The application has answered. Nobody waits any more for what is answered after the deadline.
@@ -211,4 +192,10 @@ impl Caller {
 fn message(to: Uuid, kind: CorrelatorKind, id: i64, body: Body) -> wire::Message {
     wire::Message::unicast(to, body)
         .with_header(ProtId::REQUEST_CORRELATOR, correlator(kind, id, None))
+}
+
+/// Builds the response of an application that has no handlers.
+fn no_such_method(notice: &AnyValue) -> Option<Command> {
+    let request = notice.get::<Requested>()?.request;
+    Some(Respond { request, answer: CallAnswer::NoSuchMethod }.detached())
 }

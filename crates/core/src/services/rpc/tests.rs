@@ -2,25 +2,14 @@
 
 use super::client::correlator;
 use super::*;
-use crate::Command;
-use crate::OpResult;
-use crate::Rng;
-use crate::SendRefusal;
-use crate::View;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::testing::cluster::Cluster;
-use crate::testing::cluster::tagged;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::testing::cluster::{Cluster, tagged};
 use crate::testing::solo::id;
 use crate::types::attributes::ByteSize;
 use crate::types::time::Time;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::Method;
-use crate::wire::Object;
-use crate::wire::ProtId;
 use crate::wire::header::CorrelatorKind;
-use crate::wire::{self};
+use crate::wire::{Body, Header, Method, Object, ProtId};
+use crate::{Command, OpId, Rng, SendRefusal, ServiceRequest, View, wire};
 use alloc::boxed::Box;
 use alloc::vec;
 use core::time::Duration;
@@ -65,8 +54,8 @@ impl Default for Asked {
 fn call(c: &mut Cluster, i: usize, asked: Asked) -> OpId {
     let op = c.next_op();
     let Asked { to, ask, wait, timeout } = asked;
-    let call = Call { op, to, ask, wait, timeout, flags: Flags::empty(), filter: None };
-    c.command(i, Command::Call(Box::new(call)));
+    let call = Call { to, ask, wait, flags: Flags::empty(), filter: None };
+    c.command(i, call.command(op, Some(timeout)));
     c.step();
     op
 }
@@ -79,15 +68,13 @@ fn call_one(c: &mut Cluster, from: usize, to: usize) -> OpId {
 /// Member `i` answers the oldest request that it has not answered.
 fn answer(c: &mut Cluster, i: usize, answer: CallAnswer) {
     let request = c.requested[i].remove(0).request;
-    c.command(i, Command::AnswerRequest { request, answer });
+    c.command(i, Respond { request, answer }.detached());
     c.step();
 }
 
 fn ended(c: &Cluster, i: usize, op: OpId) -> Option<Vec<Status>> {
-    match c.result(i, op)? {
-        OpResult::Called(outcome) => Some(outcome.rows.iter().map(|r| r.status.clone()).collect()),
-        other => panic!("{other:?}"),
-    }
+    let outcome = c.result(i, op)?.clone().output::<Call>().expect("the RPC was not refused");
+    Some(outcome.rows.into_iter().map(|r| r.status).collect())
 }
 
 /// A message of member `from` for member `to`, as the network brings it.
@@ -161,7 +148,7 @@ fn a_call_that_waits_for_nobody_ends_when_it_is_on_its_way() {
     assert_eq!(ended(&c, 0, op), Some([Status::NotAwaited, Status::NotAwaited].into()));
     assert!(!c.requested[1][0].awaited);
     answer(&mut c, 1, done(b"nobody wants it"));
-    assert_eq!(c.gauge(0, "ADMISSION", "answers_foreign"), 0, "and it is not sent");
+    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 0, "and it is not sent");
 }
 
 #[test]
@@ -185,9 +172,9 @@ fn an_answer_after_the_deadline_is_not_sent() {
     call(&mut c, 0, Asked { to, timeout: SECOND, ..Asked::default() });
     c.run(2 * SECOND);
     answer(&mut c, 1, done(b"late"));
-    assert_eq!(c.gauge(1, "ADMISSION", "requests_answered_late"), 1);
-    assert_eq!(c.gauge(0, "ADMISSION", "answers_late"), 0);
-    assert_eq!(c.gauge(1, "ADMISSION", "requests_running"), 0);
+    assert_eq!(c.gauge(1, "RPC", "requests_answered_late"), 1);
+    assert_eq!(c.gauge(0, "RPC", "answers_late"), 0);
+    assert_eq!(c.gauge(1, "RPC", "requests_running"), 0);
 }
 
 #[test]
@@ -316,7 +303,7 @@ fn a_member_that_answers_twice_counts_once() {
         arrive(&mut c, from, 0, header, Body::bytes(&b"\x01v"[..]));
     }
     assert_eq!(ended(&c, 0, op), None);
-    assert_eq!(c.gauge(0, "ADMISSION", "answers_late"), 1);
+    assert_eq!(c.gauge(0, "RPC", "answers_late"), 1);
 }
 
 #[test]
@@ -334,7 +321,7 @@ fn answers_that_are_late_foreign_or_unreadable_are_dropped_and_counted() {
     answer(&mut c, 1, done(b"v"));
     arrive(&mut c, target, 0, response(1), Body::bytes(&b"\x01w"[..]));
     assert_eq!(ended(&c, 0, op), Some([answered(b"v")].into()));
-    let count = |name| c.gauge(0, "ADMISSION", name);
+    let count = |name| c.gauge(0, "RPC", name);
     assert_eq!((count("answers_foreign"), count("answers_unreadable")), (2, 3));
     assert_eq!((count("answers_late"), count("answers")), (1, 1));
 }
@@ -348,7 +335,7 @@ fn a_request_that_comes_twice_is_carried_out_once() {
         arrive(&mut c, from, 1, header, Body::bytes(&b"\x01\x00\x01\x00\x01mx"[..]));
     }
     assert_eq!(c.requested[1].len(), 1);
-    assert_eq!(c.gauge(1, "ADMISSION", "requests_duplicate"), 2);
+    assert_eq!(c.gauge(1, "RPC", "requests_duplicate"), 2);
 }
 
 #[test]
@@ -358,8 +345,8 @@ fn a_request_that_cannot_be_read_is_answered() {
     let from = c.id(0);
     let header = correlator(CorrelatorKind::Request, 5, None);
     arrive(&mut c, from, 1, header, Body::bytes(&b"\x09"[..]));
-    assert_eq!(c.gauge(1, "ADMISSION", "requests_unreadable"), 1);
-    assert_eq!(c.gauge(0, "ADMISSION", "answers_foreign"), 1, "for a call that was not made here");
+    assert_eq!(c.gauge(1, "RPC", "requests_unreadable"), 1);
+    assert_eq!(c.gauge(0, "RPC", "answers_foreign"), 1, "for a call that was not made here");
     assert_eq!(ended(&c, 0, op), None);
 }
 
@@ -380,8 +367,8 @@ fn a_call_that_is_given_up_ends_and_its_answer_is_late() {
     c.step();
     assert_eq!(c.refusal(0, op), Some(&SendRefusal::Withdrawn));
     answer(&mut c, 1, done(b"v"));
-    assert_eq!(c.gauge(0, "ADMISSION", "answers_late"), 1);
-    assert_eq!(c.gauge(0, "ADMISSION", "calls_pending"), 0);
+    assert_eq!(c.gauge(0, "RPC", "answers_late"), 1);
+    assert_eq!(c.gauge(0, "RPC", "calls_pending"), 0);
 }
 
 #[test]
@@ -432,7 +419,7 @@ fn calls_within_handlers_end_however_deep_they_are() {
     for (d, op) in ops.iter().enumerate().rev() {
         let callee = (d + 1) % 2;
         let request = c.requested[callee].pop().expect("it was told").request;
-        c.command(callee, Command::AnswerRequest { request, answer: done(b"v") });
+        c.command(callee, Respond { request, answer: done(b"v") }.detached());
         c.step();
         assert_eq!(ended(&c, d % 2, *op), Some([answered(b"v")].into()));
     }
@@ -473,8 +460,8 @@ fn what_members_of_jgroups_do_not_understand_is_not_multicast_among_them() {
         let mut c = cluster_of(vec![tagged(1), tagged(2), third]);
         let op = c.next_op();
         let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call = Call { op, to: None, ask, wait, timeout, flags: Flags::empty(), filter: None };
-        c.command(0, Command::Call(Box::new(call)));
+        let call = Call { to: None, ask, wait, flags: Flags::empty(), filter: None };
+        c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
         assert!(sent.iter().all(|m| m.is_multicast() == multicast));
@@ -494,9 +481,8 @@ fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
         let mut c = cluster(3);
         let op = c.next_op();
         let (ask, wait, timeout) = (bytes(b"x"), Wait::All, SECOND);
-        let call =
-            Call { op, to: to.clone(), ask, wait, timeout, flags: Flags::empty(), filter: None };
-        c.command(0, Command::Call(Box::new(call)));
+        let call = Call { to: to.clone(), ask, wait, flags: Flags::empty(), filter: None };
+        c.command(0, call.command(op, Some(timeout)));
         let sent = c.members[0].sent();
         assert!(!sent.is_empty());
         assert!(sent.iter().all(|m| m.is_multicast() == multicasts), "{to:?}");
@@ -505,8 +491,9 @@ fn only_a_call_to_everybody_or_everybody_else_is_a_multicast() {
 
 #[test]
 fn what_a_member_of_jgroups_answers_is_a_value_or_an_exception() {
-    use wire::throwable::JavaException;
-    use wire::throwable::{self};
+    use wire::throwable::{
+        JavaException, {self},
+    };
     let mut c = cluster_of(vec![tagged(1), id(3)]);
     let wrapped = |exception, text| {
         let mut buffer = Vec::new();
@@ -551,7 +538,7 @@ fn a_member_of_jgroups_is_answered_in_the_form_of_its_request() {
         let request = c.requested[0].remove(0);
         assert_eq!((request.ask, request.until), (Invocation::Values(values()), None));
         let null = answer == CallAnswer::Done(Reply::Value(Value::Null));
-        c.command(0, Command::AnswerRequest { request: request.request, answer });
+        c.command(0, Respond { request: request.request, answer }.detached());
         let sent = c.members[0].sent();
         let m = sent.last().expect("an answer");
         let expected = correlator(kind, n as i64 + 1, None);

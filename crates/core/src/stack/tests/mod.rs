@@ -7,26 +7,14 @@ mod order;
 mod passing;
 mod turns;
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::Batch;
-use crate::Consumed;
-use crate::Message;
-use crate::OpId;
-use crate::OpResult;
-use crate::SendRefusal;
-use crate::TimerKey;
-use crate::stack::protocol::Cx;
-use crate::stack::protocol::Flow;
-use crate::stack::protocol::Spec;
-use crate::stack::protocol::Traffic;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::{self};
+use crate::stack::protocol::{Flow, Spec, Traffic};
+use crate::testing::solo::{id, view};
+use crate::wire::{Body, Header, ProtId};
+use crate::{
+    Batch, Consumed, Cx, FlowEvent, MembershipEvent, Message, OpId, OpResult, SendRefusal,
+    TimerKey, wire,
+};
 use alloc::string::String;
 use core::time::Duration;
 use std::format;
@@ -147,6 +135,7 @@ impl Protocol for Scripted {
 }
 
 const EVERYTHING: Interests = Interests {
+    payloads: Traffic::None,
     down: Traffic::Both,
     up: Traffic::Both,
     up_with: None,
@@ -157,6 +146,7 @@ const EVERYTHING: Interests = Interests {
 };
 
 const NOTHING: Interests = Interests {
+    payloads: Traffic::None,
     down: Traffic::None,
     up: Traffic::None,
     up_with: None,
@@ -267,7 +257,7 @@ impl Run {
 
     fn packet(&mut self) {
         let body = wire::FrameBody::Single(numbered(0).wire);
-        let frame = wire::Frame { version: wire::Version::OURS, multicast: true, body };
+        let frame = wire::Frame { version: wire::Version::CURRENT, multicast: true, body };
         self.stack.receive(Time::ZERO, NetEvent::Frame { frame, from: None });
     }
 
@@ -286,9 +276,9 @@ fn at(secs: u64) -> Time {
     Time::ZERO + Duration::from_secs(secs)
 }
 
-fn sending(m: Message, op: Option<u64>) -> crate::stack::app::SendRequest {
+fn sending(m: Message, op: Option<u64>) -> crate::types::send::SendRequest {
     let (op, message) = (op.map(OpId), m.wire);
-    crate::stack::app::SendRequest { op, message, try_only: false, deadline: None, sync: None }
+    crate::types::send::SendRequest { op, message, try_only: false, deadline: None, sync: None }
 }
 
 fn numbered(n: i64) -> Message {

@@ -1,8 +1,7 @@
 //! In which order things happen.
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
 use super::*;
+use crate::{FlowEvent, MembershipEvent};
 
 #[test]
 fn what_a_layer_emits_goes_before_what_it_lets_pass() {

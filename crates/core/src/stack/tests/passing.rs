@@ -1,8 +1,7 @@
 //! Who is entered, and what passing and stopping mean.
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
 use super::*;
+use crate::{FlowEvent, MembershipEvent};
 
 #[test]
 fn a_stopped_event_goes_no_further_but_what_was_emitted_does() {

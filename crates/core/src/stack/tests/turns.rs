@@ -1,7 +1,7 @@
 //! Tokens, timers, the group, starting and stopping.
 
-use crate::MembershipEvent;
 use super::*;
+use crate::MembershipEvent;
 
 #[test]
 fn a_resolved_token_reaches_its_owner() {

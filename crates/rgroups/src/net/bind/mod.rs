@@ -9,14 +9,11 @@
 mod interfaces;
 mod rule;
 
-pub use interfaces::NetInterface;
-pub use interfaces::interfaces;
+pub use interfaces::{NetInterface, interfaces};
 
 use rule::Rule;
 use std::fmt;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::net::SocketAddrV6;
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
 /// The variable that is asked where a configuration has no `bind_addr`.
 pub const BIND_VARIABLE: &str = "RGROUPS_BIND_ADDR";

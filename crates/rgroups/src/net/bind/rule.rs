@@ -1,12 +1,9 @@
 //! One rule for an address.
 
-use super::IpVersion;
-use super::Place;
-use super::interfaces::NetInterface;
-use super::interfaces::Scope;
+use super::interfaces::{NetInterface, Scope};
+use super::{IpVersion, Place};
 use regex_lite::Regex;
-use std::net::IpAddr;
-use std::net::ToSocketAddrs;
+use std::net::{IpAddr, ToSocketAddrs};
 
 /// What an address must be.
 #[derive(Debug)]

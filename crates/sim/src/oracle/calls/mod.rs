@@ -3,39 +3,16 @@
 
 mod rows;
 
-use super::Conditions;
-use super::Limit;
-use super::Violation;
-use super::faults::Faults;
-use super::faults::by;
-use super::faults::is_within;
-use super::primary;
-use super::tally;
+use super::faults::{Faults, by, is_within};
 use super::transfers::Transfers;
 use super::validity::waits;
-use crate::cluster::Errand;
-use crate::cluster::has_taken_effect;
-use crate::cluster::number;
+use super::{Conditions, Limit, Violation, primary, tally};
+use crate::cluster::{Errand, has_taken_effect, number};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Given;
-use crate::history::History;
-use crate::history::MadeCall;
-use crate::history::Phase;
-use rgroups_core::Duration;
-use rgroups_core::OpId;
-use rgroups_core::OpResult;
-use rgroups_core::PrimaryStatus;
-use rgroups_core::SendRefusal;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::protocols::primary::Minority;
-use rgroups_core::services::rpc::Failure;
-use rgroups_core::services::rpc::MemberResponse;
-use rgroups_core::services::rpc::Status;
-use rgroups_core::services::rpc::Wait;
+use crate::history::{CallEnd, EventKind, Given, History, MadeCall, Phase};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Wait};
+use rgroups_core::types::group::Minority;
+use rgroups_core::{Duration, OpId, PrimaryStatus, SendRefusal, Time, Trace, Uuid, View};
 use rows::Ended;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +23,7 @@ struct Course<'a> {
     made: &'a MadeCall,
     /// Where it was given to the stack.
     began: usize,
-    ended: Option<(usize, &'a OpResult)>,
+    ended: Option<(usize, &'a CallEnd)>,
 }
 
 /// What was done with the calls, by call and who did it.
@@ -69,7 +46,7 @@ pub fn check(h: &History, c: &Conditions) -> Vec<Violation> {
         found.extend(in_time(h, course, &faults));
         found.extend(not_after_leaving(h, course));
         match course.ended {
-            Some((to, OpResult::Called(outcome))) => {
+            Some((to, Ok(outcome))) => {
                 let ended = Ended { course, rows: &outcome.rows, to, transfers: &transfers };
                 found.extend(ended.violations(h, &work));
             }
@@ -134,7 +111,7 @@ fn not_after_leaving(h: &History, c: &Course<'_>) -> Option<Violation> {
 }
 
 /// J2: calls are refused to those who are no members any more, or not yet.
-fn refused(h: &History, c: &Course<'_>, result: &OpResult) -> Option<Violation> {
+fn refused(h: &History, c: &Course<'_>, result: &CallEnd) -> Option<Violation> {
     let end = c.ended.map_or(usize::MAX, |(i, _)| i);
     let known = || h.facts_of(c.made.caller).take_while(|(i, _)| *i <= end);
     let outside = || {
@@ -144,12 +121,12 @@ fn refused(h: &History, c: &Course<'_>, result: &OpResult) -> Option<Violation> 
     let in_minority = |what: &EventKind| {
         matches!(what, EventKind::Trace(Trace::Primary { primary_status: PrimaryStatus::No, .. }))
     };
-    let leaves_minority = matches!(result, OpResult::Refused(SendRefusal::Closed))
+    let leaves_minority = matches!(result, Err(SendRefusal::Closed))
         && h.primary.minority == Minority::Leave
         && known().any(|(_, f)| in_minority(&f.what));
     let sound = match result {
-        OpResult::Refused(SendRefusal::Closed) => outside(),
-        OpResult::Refused(SendRefusal::NotPrimary) => {
+        Err(SendRefusal::Closed) => outside(),
+        Err(SendRefusal::NotPrimary) => {
             h.facts.iter().any(|f| matches!(f.what, EventKind::Trace(Trace::Primary { .. })))
         }
         _ => false,
@@ -226,7 +203,7 @@ fn answers_arrive(
         let (Some(callee), at) = (h.life_of(*m), h.facts[*i].at) else { continue };
         let deadline = at + bounds.delivery(false);
         let since = Time(at.0.saturating_sub(AFTERMATH.as_nanos() as u64));
-        let Some((to, OpResult::Called(outcome))) = course.ended else { continue };
+        let Some((to, Ok(outcome))) = course.ended else { continue };
         let caller = course.made.caller;
         let held = blocked.iter().any(|w| w.overlaps(callee, at, deadline));
         let over = h.facts[to].at <= deadline || course.made.wait == Wait::None;
@@ -274,13 +251,13 @@ fn answered_at_rest(h: &History, conditions: &Conditions, c: &Course<'_>) -> Opt
         return None;
     }
     let all_rows = |is: fn(&Status) -> bool| match c.ended {
-        Some((_, OpResult::Called(o))) => o.rows.iter().all(|r| is(&r.status)),
+        Some((_, Ok(o))) => o.rows.iter().all(|r| is(&r.status)),
         _ => false,
     };
     let all = all_rows(has_taken_effect);
     let missing = !all
         && all_rows(|s| has_taken_effect(s) || *s == Status::Failed(Failure::MissingFromState));
-    let refused = matches!(c.ended, Some((_, OpResult::Refused(SendRefusal::NotPrimary))));
+    let refused = matches!(c.ended, Some((_, Err(SendRefusal::NotPrimary))));
     let limit = refused.then(|| primary::lost_majority(h, conditions.members)).flatten();
     let limit = limit.or(missing.then_some(Limit::IncompleteProvider));
     tally::violates(invariant, all, limit)

@@ -1,28 +1,12 @@
 //! J2 to J4: what a call says of its targets is true, and they are why it ended.
 
-use super::super::faults::imprecision;
-use super::super::faults::position_after;
+use super::super::faults::{imprecision, position_after};
 use super::super::transfers::Transfers;
-use super::Course;
-use super::Limit;
-use super::Violation;
-use super::Work;
-use super::first_views;
-use super::tally;
-use super::violation;
-use crate::cluster::StateEnded;
-use crate::cluster::value;
-use crate::history::EventKind;
-use crate::history::Given;
-use crate::history::History;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use rgroups_core::services::rpc::Failure;
-use rgroups_core::services::rpc::MemberResponse;
-use rgroups_core::services::rpc::Status;
-use rgroups_core::services::rpc::Unreachable;
-use rgroups_core::services::rpc::Wait;
+use super::{Course, Limit, Violation, Work, first_views, tally, violation};
+use crate::cluster::{StateEnded, value};
+use crate::history::{EventKind, Given, History};
+use rgroups_core::services::rpc::{Failure, MemberResponse, Status, Unreachable, Wait};
+use rgroups_core::{Time, Uuid, View};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,10 +2,8 @@
 
 use super::super::made::*;
 use super::*;
-use crate::cluster::call_of;
-use crate::cluster::value;
-use rgroups_core::services::rpc::CallOutcome;
-use rgroups_core::services::rpc::Unreachable;
+use crate::cluster::{call_of, value};
+use rgroups_core::services::rpc::{CallOutcome, Unreachable};
 use std::sync::Arc;
 
 const WITHIN: Duration = Duration::from_secs(2);
@@ -50,7 +48,7 @@ fn end_at(h: &mut History, moment: Time, op: OpId, rows: &[(Incarnation, Status)
     };
     let outcome = CallOutcome { rows: rows.iter().map(row).collect() };
     let caller = h.calls[number(op) as usize].caller;
-    let what = EventKind::CallEnded(op, OpResult::Called(outcome));
+    let what = EventKind::CallEnded(op, Ok(outcome));
     push_at(h, moment, Some(caller), what);
 }
 
@@ -189,7 +187,7 @@ fn a_refusal_to_a_member_breaks_j2_and_one_to_who_leaves_does_not() {
             push(&mut h, A, EventKind::LeaveAsked);
         }
         let op = call(&mut h, A, None, Wait::All);
-        let why = OpResult::Refused(SendRefusal::Closed);
+        let why = Err(SendRefusal::Closed);
         push(&mut h, A, EventKind::CallEnded(op, why));
         assert_eq!(found(&h).is_empty(), leaves);
     }

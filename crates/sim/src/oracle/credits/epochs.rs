@@ -1,20 +1,13 @@
 //! E5: what views do to accounts. Both ends of a new one begin with the maximum, and whoever waits
 //! for a member that is gone waits no longer.
 
-use super::super::Violation;
-use super::super::tally;
+use super::super::{Violation, tally};
 use super::ledger::begins;
-use super::meter::Meter;
-use super::meter::cost_between;
+use super::meter::{Meter, cost_between};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::Duration;
-use rgroups_core::Pool;
-use rgroups_core::Uuid;
-use rgroups_core::View;
+use crate::history::{EventKind, History, MessageId};
 use rgroups_core::stack::query::CreditAccount;
+use rgroups_core::{Duration, Pool, Uuid, View};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;

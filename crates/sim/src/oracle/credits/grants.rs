@@ -1,14 +1,8 @@
 //! E9: grants. Whoever takes credit takes what the other end granted, once.
 
-use super::super::Violation;
-use super::super::tally;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Pool;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
-use rgroups_core::ViewId;
+use super::super::{Violation, tally};
+use crate::history::{EventKind, History};
+use rgroups_core::{Pool, Time, Trace, Uuid, ViewId};
 use std::collections::BTreeMap;
 
 /// A grant that left.

@@ -3,16 +3,9 @@
 use super::super::Conditions;
 use super::meter::COST_FLOOR;
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use crate::history::MessageId;
-use rgroups_core::OpResult;
-use rgroups_core::Pool;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::View;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::history::{EventKind, History, MessageId};
+use rgroups_core::{OpResult, Pool, Time, Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// All messages of a run that were not refused.
 pub(super) struct Ledger<'a> {

@@ -3,19 +3,13 @@
 //! It includes RPCs, states and the messages of total order, whose sizes applications do not know. All
 //! events of one turn have the same time, so an account's first turn counts as both before and after it.
 
-use super::super::Violation;
-use super::super::tally;
+use super::super::{Violation, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::History;
-use rgroups_core::Pool;
-use rgroups_core::Time;
-use rgroups_core::Trace;
-use rgroups_core::Uuid;
+use crate::history::{EventKind, History};
 use rgroups_core::stack::trace::Admitted;
 use rgroups_core::wire::ProtId;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Pool, Time, Trace, Uuid};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The minimum cost of a message between rgroups members.
 pub(super) const COST_FLOOR: u64 = 128;

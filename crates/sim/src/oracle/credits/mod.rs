@@ -8,26 +8,16 @@ mod rest;
 #[cfg(test)]
 mod tests;
 
-use super::Conditions;
-use super::Violation;
-use super::exclusions;
-use super::tally;
+use super::{Conditions, Violation, exclusions, tally};
 use crate::connections::Incarnation;
-use crate::history::EventKind;
-use crate::history::Fact;
-use crate::history::History;
-use crate::history::Phase;
+use crate::history::{EventKind, Fact, History, Phase};
 use grants::Grants;
 use ledger::Ledger;
 use meter::Meter;
 use rest::Pair;
-use rgroups_core::Pool;
-use rgroups_core::Time;
-use rgroups_core::Uuid;
-use rgroups_core::View;
 use rgroups_core::stack::query::CreditAccount;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use rgroups_core::{Pool, Time, Uuid, View};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks E1, E5, E7 and E9, and at rest E2 (no more credit than there is), E3, E4 (and no less) and

@@ -18,23 +18,16 @@
 //! - *Multicasts that the receiver skipped at a merge*, although the view lists the pair in one subgroup.
 //!
 //! Too much is gone as soon as the sender has the maximum; too little is healed by the first credit
-//! request (DECISIONS of flow control: `docs/decisions/008`), so neither grows.
+//! request (DECISIONS of flow control: `docs/internals/decisions/008`), so neither grows.
 
-use super::super::Limit;
-use super::super::Violation;
-use super::super::tally;
-use super::grants::Grant;
-use super::grants::Grants;
-use super::ledger::Ledger;
-use super::ledger::beginning;
-use super::meter::Meter;
-use super::meter::cost_between;
+use super::super::{Limit, Violation, tally};
+use super::grants::{Grant, Grants};
+use super::ledger::{Ledger, beginning};
+use super::meter::{Meter, cost_between};
 use crate::connections::Incarnation;
 use crate::history::History;
-use rgroups_core::Pool;
-use rgroups_core::Time;
-use rgroups_core::View;
 use rgroups_core::stack::query::CreditAccount;
+use rgroups_core::{Pool, Time, View};
 use std::collections::BTreeMap;
 
 /// Both ends of an account.

@@ -3,10 +3,9 @@
 use super::super::made::*;
 use super::*;
 use crate::history::MessageId;
-use rgroups_core::OpId;
-use rgroups_core::Trace;
 use rgroups_core::stack::trace::Admitted;
 use rgroups_core::wire::ProtId;
+use rgroups_core::{OpId, Trace};
 
 const MULTICAST: Pool = Pool::Multicast;
 

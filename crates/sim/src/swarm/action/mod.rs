@@ -3,17 +3,12 @@
 mod read;
 
 use super::draw::Action;
-use crate::cluster::Appetite;
-use crate::cluster::Errand;
-use crate::cluster::Outcall;
-use crate::cluster::Outgoing;
-use crate::cluster::Provision;
+use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
 use crate::payload::Kind;
-use rgroups_core::Duration;
-use rgroups_core::SyncLevel;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::wire::Value;
+use rgroups_core::{Duration, SyncLevel};
 use std::fmt;
 
 impl Action {

@@ -1,24 +1,16 @@
 //! Parses events: the inverse of their `Display`.
 
-use super::Action;
-use super::LEVELS;
-use super::seconds;
-use crate::cluster::Appetite;
-use crate::cluster::Errand;
-use crate::cluster::Outcall;
-use crate::cluster::Outgoing;
-use crate::cluster::Provision;
+use super::{Action, LEVELS, seconds};
+use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
 use crate::payload::Kind;
 use crate::script::Words;
-use crate::swarm::draw::COUNTERS;
-use crate::swarm::draw::LOCKS;
+use crate::swarm::draw::{COUNTERS, LOCKS};
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
-use rgroups_core::stack::app::AckOptions;
-use rgroups_core::wire::Flags;
-use rgroups_core::wire::Value;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::wire::{Flags, Value};
 
 impl Action {
     /// Reads one event.
@@ -60,9 +52,7 @@ impl Action {
             }
             "fetch" => Action::Fetch(n, member_after(w, "from")?, after(w, "within")?),
             "state" => {
-                use Provision::Gives;
-                use Provision::Refuses;
-                use Provision::Silent;
+                use Provision::{Gives, Refuses, Silent};
                 Action::Provide(
                     n,
                     one_of(w, &[(Gives, "on"), (Refuses, "off"), (Silent, "silent")])?,

@@ -1,9 +1,6 @@
 //! Many small multicasts at once, at the moments when something else happens.
 
-use super::Action;
-use super::Draw;
-use super::FAULTS_FROM;
-use super::FAULTS_UNTIL;
+use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
 use crate::cluster::Outgoing;
 use rgroups_core::Duration;
 

@@ -1,9 +1,6 @@
 //! Correlated faults, which independent draws almost never produce.
 
-use super::Action;
-use super::Draw;
-use super::FAULTS_FROM;
-use super::FAULTS_UNTIL;
+use super::{Action, Draw, FAULTS_FROM, FAULTS_UNTIL};
 use crate::swarm::Profile;
 use rgroups_core::Duration;
 

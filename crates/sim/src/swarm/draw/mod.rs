@@ -5,23 +5,15 @@ mod cascades;
 mod shared;
 mod variety;
 
-use super::Profile;
-use super::Task;
-use super::node_name;
 use super::plan::Tuning;
-use crate::cluster::Appetite;
-use crate::cluster::Errand;
-use crate::cluster::Outcall;
-use crate::cluster::Outgoing;
-use crate::cluster::Provision;
+use super::{Profile, Task, node_name};
+use crate::cluster::{Appetite, Errand, Outcall, Outgoing, Provision};
 use crate::network::Link;
-use rgroups_core::Duration;
-use rgroups_core::Rng;
-use rgroups_core::SyncLevel;
 use rgroups_core::services::counter::CounterAction;
 use rgroups_core::services::map::Change;
 use rgroups_core::services::rpc::Wait;
-use rgroups_core::stack::app::AckOptions;
+use rgroups_core::types::send::AckOptions;
+use rgroups_core::{Duration, Rng, SyncLevel};
 
 /// A whole run, ready to be executed.
 #[derive(Clone, Debug)]
@@ -256,7 +248,7 @@ impl Draw {
             | Profile::Frozen
             | Profile::Star
             | Profile::Apart
-            | Profile::ForeignTrafficLog
+            | Profile::Strangers
             | Profile::OneWay => lan,
             Profile::Lossy => lossy(1.0),
             Profile::Churn | Profile::Mixed if self.rng.chance(0.5) => lossy(0.4),
@@ -453,7 +445,7 @@ impl Draw {
                 self.long_split();
                 self.churn(0, 2);
             }
-            Profile::ForeignTrafficLog => self.strangers(),
+            Profile::Strangers => self.strangers(),
             Profile::OneWay => {
                 self.one_way_cuts();
                 self.churn(2, 5);

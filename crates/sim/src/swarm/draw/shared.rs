@@ -1,12 +1,6 @@
 //! What applications do with what they share: counters, a map, states and locks.
 
-use super::Action;
-use super::COUNTERS;
-use super::Draw;
-use super::FAULTS_FROM;
-use super::FAULTS_UNTIL;
-use super::KEYS;
-use super::LOCKS;
+use super::{Action, COUNTERS, Draw, FAULTS_FROM, FAULTS_UNTIL, KEYS, LOCKS};
 use crate::cluster::Provision;
 use rgroups_core::Duration;
 use rgroups_core::services::counter::CounterAction;

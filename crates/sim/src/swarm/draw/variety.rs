@@ -1,9 +1,7 @@
 //! Varies the flags, payload kinds and sizes of the messages that are already scheduled.
 
-use super::Action;
-use super::Draw;
-use crate::payload::Kind;
-use crate::payload::SMALLEST;
+use super::{Action, Draw};
+use crate::payload::{Kind, SMALLEST};
 use rgroups_core::wire::Flags;
 
 /// Largest payload in bytes. It bounds the cost of a seed.

@@ -1,131 +1,105 @@
-//! Values built from the fields of a vector alone, and their encodings.
+//! Builds and encodes values using only the fields of a test vector.
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use rgroups_wire::Address;
-use rgroups_wire::CounterAsk;
-use rgroups_wire::CounterOwner;
-use rgroups_wire::CounterPayload;
-use rgroups_wire::DeltaView;
-use rgroups_wire::DigestKind;
-use rgroups_wire::Encode;
-use rgroups_wire::JoinRsp;
-use rgroups_wire::MergeId;
-use rgroups_wire::NamedCounter;
-use rgroups_wire::Object;
-use rgroups_wire::PingData;
-use rgroups_wire::SeqnoList;
-use rgroups_wire::SeqnoPair;
-use rgroups_wire::Value;
-use rgroups_wire::Version;
-use rgroups_wire::ViewDigest;
-use rgroups_wire::ViewKind;
-use rgroups_wire::WriteExt;
-use rgroups_wire::Writer;
-use rgroups_wire::address_codec::encode_addr;
-use rgroups_wire::address_codec::encode_nullable_addrs;
+use bytes::{Bytes, BytesMut};
+use rgroups_wire::address_codec::{encode_addr, encode_nullable_addrs};
 use rgroups_wire::exception::Exception;
-use rgroups_wire::header::FdSock2Header;
-use rgroups_wire::header::FdSock2Kind;
-use rgroups_wire::tcp::FdSock2Frame;
-use rgroups_wire::tcp::Handshake;
-use rgroups_wire::tcp::encode_graceful_close;
+use rgroups_wire::header::{FdSock2Header, FdSock2Kind};
+use rgroups_wire::tcp::{FdSock2Frame, Handshake, encode_graceful_close};
+use rgroups_wire::{
+    Address, CounterOperation, CounterOwner, CounterPayload, DeltaView, DigestKind, Encode,
+    JoinRsp, MergeId, NamedCounter, Object, PingData, SeqnoList, SeqnoPair, Value, Version,
+    ViewDigest, ViewKind, WriteExt, Writer,
+};
 use serde_json::Value as Json;
 use std::fmt::Debug;
 
-use crate::common::Vector;
-use crate::common::encode_header;
-use crate::common::encode_view_opt;
-use crate::golden::headers;
-use crate::golden::messages;
-use crate::golden::parse::addr;
-use crate::golden::parse::bytes;
-use crate::golden::parse::digest;
-use crate::golden::parse::flag;
-use crate::golden::parse::int;
-use crate::golden::parse::ip_addr;
-use crate::golden::parse::member;
-use crate::golden::parse::members;
-use crate::golden::parse::ref_digest;
-use crate::golden::parse::text;
-use crate::golden::parse::view;
-use crate::golden::parse::view_id;
+use crate::common::{Vector, encode_header, encode_view_opt};
+use crate::golden::parse::{
+    addr, bytes, digest, flag, int, ip_addr, member, members, ref_digest, text, view, view_id,
+};
+use crate::golden::{headers, messages};
 
-/// A value that was built.
+/// A value built from a vector's fields.
 pub(crate) struct Built {
-    /// What it encodes to.
+    /// The encoding of the value.
     pub(crate) bytes: Bytes,
-    /// All of its fields as text.
+    /// The `Debug` output of the value.
     pub(crate) value: String,
 }
 
-/// The value that the fields of `v` describe; `None` if they leave something open.
-pub(crate) fn built(v: &Vector) -> Option<Built> {
+/// Builds the value that the fields of `v` describe. Returns `None` if the fields are incomplete.
+pub(crate) fn build_value(v: &Vector) -> Option<Built> {
     let f = &v.fields;
     let mut w = BytesMut::new();
     let value = match v.kind.as_str() {
-        "int_compressed" => note(int(&f["value"]) as i32, |v| w.cint(v)),
-        "long_compressed" => note(int(&f["value"]), |v| w.clong(v)),
+        "int_compressed" => encode_and_format(int(&f["value"]) as i32, |v| w.cint(v)),
+        "long_compressed" => encode_and_format(int(&f["value"]), |v| w.clong(v)),
         "long_seq" => {
             let pair = SeqnoPair { delivered: int(&f["first"]), received: int(&f["second"]) };
-            note(pair, |v| w.lseq(v))
+            encode_and_format(pair, |v| w.lseq(v))
         }
-        "string" => note(text(&f["value"]), |v| w.str(v.as_deref())),
-        "utf" => note(text(&f["value"]), |v| w.nullable_utf(v.as_deref())),
-        "jgstring" => note(text(&f["value"])?, |v| w.jstr(&v)),
-        "asciistring" => note(text(&f["value"]).map(Bytes::from), |v| w.astr(v.as_deref())),
-        "bytebuffer" => note(bytes(&f["value"]), |v| w.buf(v.as_ref())),
-        "float" => note(int(&f["bits"]) as u32, |v| w.u32(v)),
-        "double" => note(int(&f["bits"]) as u64, |v| w.u64(v)),
+        "string" => encode_and_format(text(&f["value"]), |v| w.str(v.as_deref())),
+        "utf" => encode_and_format(text(&f["value"]), |v| w.nullable_utf(v.as_deref())),
+        "jgstring" => encode_and_format(text(&f["value"])?, |v| w.jstr(&v)),
+        "asciistring" => {
+            encode_and_format(text(&f["value"]).map(Bytes::from), |v| w.astr(v.as_deref()))
+        }
+        "bytebuffer" => encode_and_format(bytes(&f["value"]), |v| w.buf(v.as_ref())),
+        "float" => encode_and_format(int(&f["bits"]) as u32, |v| w.u32(v)),
+        "double" => encode_and_format(int(&f["bits"]) as u64, |v| w.u64(v)),
         "version" => {
             let part = |name: &str| int(&f[name]) as u16;
-            put(Version::new(part("major"), part("minor"), part("micro")), &mut w)
+            encode_value(Version::new(part("major"), part("minor"), part("micro")), &mut w)
         }
-        "address" => note(address(&v.name, f)?, |v| encode_addr(v.as_ref(), &mut w)),
+        "address" => encode_and_format(address(&v.name, f)?, |v| encode_addr(v.as_ref(), &mut w)),
         "addresses" | "sorted_addresses" => {
             let list = f["addresses"].as_array().map(|l| l.iter().map(addr).collect::<Vec<_>>());
-            note(list, |v| encode_nullable_addrs(v.as_deref(), &mut w))
+            encode_and_format(list, |v| encode_nullable_addrs(v.as_deref(), &mut w))
         }
-        "viewid" => put(view_id(f, "creator", "id")?, &mut w),
-        "viewid_opt" => note(view_id(f, "creator", "id"), |v| w.opt(v.as_ref())),
-        "view" | "mergeview" => put(view(f)?, &mut w),
-        "view_presence" => note(view(f), |v| w.opt(v.as_ref())),
+        "viewid" => encode_value(view_id(f, "creator", "id")?, &mut w),
+        "viewid_opt" => encode_and_format(view_id(f, "creator", "id"), |v| w.opt(v.as_ref())),
+        "view" | "mergeview" => encode_value(view(f)?, &mut w),
+        "view_presence" => encode_and_format(view(f), |v| w.opt(v.as_ref())),
         "view_opt" if f["merge"] == true => return None,
-        "view_opt" => note(view(f), |v| encode_view_opt(v.as_ref(), &mut w)),
-        "deltaview" => put(delta_view(f)?, &mut w),
-        "digest" => put(digest(&f["members"], &f["seqnos"])?, &mut w),
-        "digest_nm" => put(ref_digest(&f["seqnos"])?, &mut w),
-        "mergeid" => {
-            put(MergeId { initiator: member(&f["initiator"]), id: int(&f["id"]) as i32 }, &mut w)
-        }
-        "seqnolist" => put(seqno_list(f), &mut w),
-        "object_buf" => note(value(f)?, |v| v.encode_buffer(&mut w)),
-        "object_stream" => note(value(f)?, |v| v.encode_stream(&mut w)),
-        "exception" => note(exception(&v.name, f)?, |v| {
+        "view_opt" => encode_and_format(view(f), |v| encode_view_opt(v.as_ref(), &mut w)),
+        "deltaview" => encode_value(delta_view(f)?, &mut w),
+        "digest" => encode_value(digest(&f["members"], &f["seqnos"])?, &mut w),
+        "digest_nm" => encode_value(ref_digest(&f["seqnos"])?, &mut w),
+        "mergeid" => encode_value(
+            MergeId { initiator: member(&f["initiator"]), id: int(&f["id"]) as i32 },
+            &mut w,
+        ),
+        "seqnolist" => encode_value(seqno_list(f), &mut w),
+        "object_buf" => encode_and_format(value(f)?, |v| v.encode_buffer(&mut w)),
+        "object_stream" => encode_and_format(value(f)?, |v| v.encode_stream(&mut w)),
+        "exception" => encode_and_format(exception(&v.name, f)?, |v| {
             Exception::encode_nullable(v.as_ref(), &mut w);
         }),
-        "header" => note(headers::header(f)?, |(prot, h)| encode_header(prot, &h, &mut w)),
-        "counter" => put(counter(f)?, &mut w),
-        "pingdata" => put(ping_data(f), &mut w),
-        "joinrsp" => put(join_rsp(f), &mut w),
-        "gms_view_digest" => put(view_digest(f)?, &mut w),
-        "message" => put(messages::message(&v.name, f)?, &mut w),
-        "tcp_handshake" => {
-            put(Handshake { version: Version::OURS, peer: ip_addr(&f["peer"])? }, &mut w)
+        "header" => {
+            encode_and_format(headers::header(f)?, |(prot, h)| encode_header(prot, &h, &mut w))
         }
-        "tcp_close" => note(int(&f["value"]), |_| encode_graceful_close(&mut w)),
-        "fdsock2_payload" => put(fd_sock2_frame(f), &mut w),
+        "counter" => encode_value(counter(f)?, &mut w),
+        "pingdata" => encode_value(ping_data(f), &mut w),
+        "joinrsp" => encode_value(join_rsp(f), &mut w),
+        "gms_view_digest" => encode_value(view_digest(f)?, &mut w),
+        "message" => encode_value(messages::message(&v.name, f)?, &mut w),
+        "tcp_handshake" => encode_value(
+            Handshake { version: Version::CURRENT, peer: ip_addr(&f["peer"])? },
+            &mut w,
+        ),
+        "tcp_close" => encode_and_format(int(&f["value"]), |_| encode_graceful_close(&mut w)),
+        "fdsock2_payload" => encode_value(fd_sock2_frame(f), &mut w),
         _ => return None,
     };
     Some(Built { bytes: w.freeze(), value })
 }
 
-fn put<T: Encode + Debug>(value: T, w: &mut BytesMut) -> String {
-    note(value, |v| v.encode(w))
+fn encode_value<T: Encode + Debug>(value: T, w: &mut BytesMut) -> String {
+    encode_and_format(value, |v| v.encode(w))
 }
 
-/// The value as text, once it was encoded.
-fn note<T: Debug>(value: T, encode: impl FnOnce(T)) -> String {
+/// Encodes the value and returns its `Debug` output.
+fn encode_and_format<T: Debug>(value: T, encode: impl FnOnce(T)) -> String {
     let text = format!("{value:?}");
     encode(value);
     text
@@ -144,9 +118,9 @@ fn address(name: &str, f: &Json) -> Option<Option<Address>> {
     let mut address = addr(&f["address"]);
     match &mut address {
         Some(Address::Flags(a)) => a.flags = f["flags"].as_i64().unwrap_or(0) as i32,
-        // The keys are not among the fields, and neither are the flags of this one.
+        // The vector's fields include neither the keys nor the flags of this address.
         Some(Address::Extended(_)) if name == "addr_extuuid_2keys" => return None,
-        // The site address without site carries a flag that its text form leaves out.
+        // This address has a flag that its text form omits.
         Some(Address::Site(_)) if name == "addr_siteuuid_null_site" => return None,
         _ => {}
     }
@@ -189,7 +163,7 @@ fn exception(name: &str, f: &Json) -> Option<Option<Exception>> {
     if f["frames"] != 0 {
         return None;
     }
-    assert_eq!(name, "exception_with_cause", "what the fields leave out was checked for this one");
+    assert_eq!(name, "exception_with_cause", "omitted fields were verified only for this vector");
     let cause = Exception { class: text(&f["cause"]), ..Exception::default() };
     Some(Some(Exception {
         class: text(&f["class"]),
@@ -199,17 +173,19 @@ fn exception(name: &str, f: &Json) -> Option<Option<Exception>> {
     }))
 }
 
-/// Lists have only their names among the fields, and the rest lacks a field or two.
+/// Builds a COUNTER payload. Returns `None` for lists, whose fields hold only the names, and for
+/// other vectors with missing fields.
 fn counter(f: &Json) -> Option<CounterPayload> {
     let owner = || CounterOwner { member: addr(&f["owner"]), request: int(&f["owner_id"]) };
     let (value, version) = (|| int(&f["value"]), || int(&f["version"]));
     let ask = match (int(&f["kind"]), int(&f["type"])) {
-        (1, 0) => CounterAsk::GetOrCreate(value()),
-        (1, 2) => CounterAsk::Set(value()),
-        (1, 3) => {
-            CounterAsk::CompareAndSet { expected: int(&f["expected"]), update: int(&f["update"]) }
-        }
-        (1, 4) => CounterAsk::AddAndGet(value()),
+        (1, 0) => CounterOperation::GetOrCreate(value()),
+        (1, 2) => CounterOperation::Set(value()),
+        (1, 3) => CounterOperation::CompareAndSet {
+            expected: int(&f["expected"]),
+            update: int(&f["update"]),
+        },
+        (1, 4) => CounterOperation::AddAndGet(value()),
         (1, 5) => {
             let (name, value, version) = (text(&f["name"])?, value(), version());
             return Some(CounterPayload::Update(NamedCounter { name, value, version }));
@@ -239,12 +215,12 @@ fn ping_data(f: &Json) -> PingData {
 
 fn join_rsp(f: &Json) -> JoinRsp {
     match text(&f["fail"]) {
-        Some(reason) => JoinRsp::refusal(&reason),
-        None => JoinRsp::welcome(&view(f).unwrap(), ref_digest(&f["seqnos"]).unwrap()),
+        Some(reason) => JoinRsp::reject(&reason),
+        None => JoinRsp::accept(&view(f).unwrap(), ref_digest(&f["seqnos"]).unwrap()),
     }
 }
 
-/// What the flags announce must be among the fields.
+/// Builds a GMS payload if the fields include everything that the flags announce.
 fn view_digest(f: &Json) -> Option<ViewDigest> {
     let flags = int(&f["flags"]);
     if flags & 12 != 0 {

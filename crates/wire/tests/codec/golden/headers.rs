@@ -1,61 +1,21 @@
-//! Headers built from the fields of a vector.
+//! Builds headers from the fields of a test vector.
 
-use rgroups_wire::Digest;
-use rgroups_wire::Header;
-use rgroups_wire::MergeId;
-use rgroups_wire::ProtId;
-use rgroups_wire::header::AuthToken;
-use rgroups_wire::header::CompressHeader;
-use rgroups_wire::header::CorrelatorHeader;
-use rgroups_wire::header::CorrelatorKind;
-use rgroups_wire::header::DaisyHeader;
-use rgroups_wire::header::DhHeader;
-use rgroups_wire::header::EncryptHeader;
-use rgroups_wire::header::EncryptKind;
-use rgroups_wire::header::FcHeader;
-use rgroups_wire::header::FdSock2Header;
-use rgroups_wire::header::FdSock2Kind;
-use rgroups_wire::header::FdSockHeader;
-use rgroups_wire::header::ForkHeader;
-use rgroups_wire::header::Frag3Header;
-use rgroups_wire::header::FragHeader;
-use rgroups_wire::header::GmsHeader;
-use rgroups_wire::header::GmsKind;
-use rgroups_wire::header::InfoHeader;
-use rgroups_wire::header::Merge3Header;
-use rgroups_wire::header::NakAckHeader;
-use rgroups_wire::header::PingHeader;
-use rgroups_wire::header::PingKind;
-use rgroups_wire::header::RsvpHeader;
-use rgroups_wire::header::RsvpKind;
-use rgroups_wire::header::Rtt;
-use rgroups_wire::header::Sequencer2Header;
-use rgroups_wire::header::SequencerHeader;
-use rgroups_wire::header::SequencerKind;
-use rgroups_wire::header::StableHeader;
-use rgroups_wire::header::StableKind;
-use rgroups_wire::header::StateTransferHeader;
-use rgroups_wire::header::StateTransferKind;
-use rgroups_wire::header::StreamingHeader;
-use rgroups_wire::header::StreamingKind;
-use rgroups_wire::header::TpHeader;
-use rgroups_wire::header::UnicastHeader;
-use rgroups_wire::header::VerifyHeader;
-use rgroups_wire::header::VerifyKind;
+use rgroups_wire::header::{
+    AuthToken, CompressHeader, CorrelatorHeader, CorrelatorKind, DaisyHeader, DhHeader,
+    EncryptHeader, EncryptKind, FcHeader, FdSock2Header, FdSock2Kind, FdSockHeader, ForkHeader,
+    Frag3Header, FragHeader, GmsHeader, GmsKind, InfoHeader, Merge3Header, NakAckHeader,
+    PingHeader, PingKind, RsvpHeader, RsvpKind, Rtt, Sequencer2Header, SequencerHeader,
+    SequencerKind, StableHeader, StableKind, StateTransferHeader, StateTransferKind,
+    StreamingHeader, StreamingKind, TpHeader, UnicastHeader, VerifyHeader, VerifyKind,
+};
+use rgroups_wire::{Digest, Header, MergeId, ProtId};
 use serde_json::Value as Json;
 
-use crate::golden::parse::addr;
-use crate::golden::parse::bytes;
-use crate::golden::parse::digest;
-use crate::golden::parse::flag;
-use crate::golden::parse::int;
-use crate::golden::parse::ip_addr;
-use crate::golden::parse::member;
-use crate::golden::parse::members;
-use crate::golden::parse::text;
-use crate::golden::parse::view_id;
+use crate::golden::parse::{
+    addr, bytes, digest, flag, int, ip_addr, member, members, text, view_id,
+};
 
-/// The header that the fields describe; `None` if they leave something open.
+/// Builds the header that the fields describe. Returns `None` if the fields are incomplete.
 pub(crate) fn header(f: &Json) -> Option<(ProtId, Header)> {
     let magic = int(&f["magic"]);
     let header = match magic {
@@ -245,7 +205,8 @@ fn state_digest(f: &Json) -> Option<Digest> {
     digest(&f["digest"]["members"], &f["digest"]["seqnos"])
 }
 
-/// Headers of services above the core stack. Those of RELAY say only a part in their fields.
+/// Builds the headers of services above the core stack. RELAY is omitted because its fields are
+/// incomplete.
 fn service_header(magic: i64, f: &Json) -> Option<Header> {
     let kind = f["type"].as_i64().unwrap_or(0);
     Some(match magic {

@@ -1,25 +1,15 @@
-//! Messages built from the fields of a vector.
+//! Builds messages from the fields of a test vector.
 
 use bytes::Bytes;
-use rgroups_wire::Address;
-use rgroups_wire::Body;
-use rgroups_wire::Flags;
-use rgroups_wire::Header;
-use rgroups_wire::Headers;
-use rgroups_wire::Message;
-use rgroups_wire::Object;
-use rgroups_wire::ProtId;
-use rgroups_wire::Uuid;
-use rgroups_wire::Value;
-use rgroups_wire::ViewId;
+use rgroups_wire::{
+    Address, Body, Flags, Header, Headers, Message, Object, ProtId, Uuid, Value, ViewId,
+};
 use serde_json::Value as Json;
 
-use crate::golden::parse::addr;
-use crate::golden::parse::bytes;
-use crate::golden::parse::int;
+use crate::golden::parse::{addr, bytes, int};
 
-/// The message that the fields describe; `None` if they leave something open, as they do for every
-/// header with a body.
+/// Builds the message that the fields describe. Returns `None` if the fields are incomplete, which
+/// is the case whenever a header has a body.
 pub(crate) fn message(name: &str, f: &Json) -> Option<Message> {
     let mut headers = Headers::default();
     for h in f["headers"].as_array()? {
@@ -59,7 +49,7 @@ fn body(name: &str, f: &Json) -> Option<Body> {
     })
 }
 
-/// An i32 length and bytes; a negative length is null.
+/// Parses an i32 length and bytes. A negative length is null.
 fn counted(payload: &Bytes) -> Option<Bytes> {
     let (length, bytes) = payload.split_at(4);
     let length = i32::from_be_bytes(length.try_into().unwrap());
@@ -67,7 +57,7 @@ fn counted(payload: &Bytes) -> Option<Bytes> {
     (length >= 0).then(|| payload.slice(4..))
 }
 
-/// What the object messages hold, which only their names say.
+/// Returns the content of an object message, which only the vector's name identifies.
 fn object(name: &str, payload: &Bytes) -> Option<Option<Object>> {
     Some(Some(match name {
         "msg_object_null" => return Some(None),
@@ -79,12 +69,12 @@ fn object(name: &str, payload: &Bytes) -> Option<Option<Object>> {
     }))
 }
 
-/// The UUIDs of the vectors.
+/// Returns the `n`th UUID used by the vectors.
 fn member(n: u64) -> Address {
     Uuid::new(0xa000_0000_0000_0000 | n, 0xb000_0000_0000_0000 | (n * 0x11)).into()
 }
 
-/// A message in another one: the addresses are those of the outer one.
+/// Builds a nested message with the addresses of the enclosing message.
 fn text_message(text: &'static str) -> Message {
     Message { src: Some(member(1)), ..Message::unicast(member(2), Body::bytes(text)) }
 }

@@ -1,6 +1,8 @@
-//! Every vector of a kind that this crate knows decodes, encodes to the same bytes again, and, where
-//! its fields say all there is to say, is what the value built from the fields alone encodes to.
-//! Vectors whose fields say only a part have that part compared with what was decoded.
+//! Golden vector tests.
+//!
+//! Every vector of a supported kind must decode and re-encode to the same bytes. If its fields
+//! describe the value completely, a value built from the fields must also encode to those bytes. If
+//! they describe it partially, they are compared with the decoded value.
 #![allow(clippy::unwrap_used, reason = "the vectors are part of the test")]
 
 use crate::common;
@@ -11,12 +13,9 @@ mod headers;
 mod messages;
 mod parse;
 
-use common::Vector;
-use common::hex;
-use common::recode;
-use common::vectors;
+use common::{Vector, hex, recode, vectors};
 
-/// What became of one vector.
+/// The results accumulated over all vectors.
 #[derive(Default)]
 struct Summary {
     decoded: usize,
@@ -37,7 +36,7 @@ fn vectors_decode_compare_and_encode() {
     }
     println!(
         "{} vectors: {} decoded, {} re-encoded, {} built from their fields, {} compared field by \
-         field, {} of kinds that are not in this crate",
+         field, {} of unsupported kinds",
         vectors.len(),
         summary.decoded,
         summary.reencoded,
@@ -45,10 +44,10 @@ fn vectors_decode_compare_and_encode() {
         summary.compared,
         summary.out_of_scope.len(),
     );
-    println!("not in this crate: {}", summary.out_of_scope.join(", "));
-    println!("fields are not complete, so not built: {}", summary.not_built.join(", "));
+    println!("unsupported: {}", summary.out_of_scope.join(", "));
+    println!("not built (incomplete fields): {}", summary.not_built.join(", "));
     assert!(summary.failures.is_empty(), "\n{}", summary.failures.join("\n"));
-    // Fewer than these means that a vector was lost on the way, not that all is well.
+    // Exact counts ensure that no vector is skipped silently.
     let counts = (summary.decoded, summary.reencoded, summary.built, summary.compared);
     assert_eq!((vectors.len(), counts), (432, (420, 420, 310, 219)));
 }
@@ -69,16 +68,16 @@ fn check(v: &Vector, summary: &mut Summary) {
     if decoded.bytes == v.bytes {
         summary.reencoded += 1;
     } else {
-        let (bytes, again) = (hex(&v.bytes), hex(&decoded.bytes));
-        summary.failures.push(format!("{}: {bytes} became {again}", v.name));
+        let (bytes, reencoded) = (hex(&v.bytes), hex(&decoded.bytes));
+        summary.failures.push(format!("{}: {bytes} became {reencoded}", v.name));
     }
-    match build::built(v) {
+    match build::build_value(v) {
         None => summary.not_built.push(v.name.clone()),
         Some(built) if built.bytes != v.bytes => {
-            let (bytes, ours) = (hex(&v.bytes), hex(&built.bytes));
-            summary.failures.push(format!("{}: built {ours} for {bytes}", v.name));
+            let (bytes, built_hex) = (hex(&v.bytes), hex(&built.bytes));
+            summary.failures.push(format!("{}: built {built_hex} for {bytes}", v.name));
         }
-        // As text, since equality of addresses leaves fields out.
+        // Compare the `Debug` output, because address equality ignores some fields.
         Some(built) if built.value != decoded.value => {
             let (built, decoded) = (built.value, decoded.value);
             summary.failures.push(format!("{}: decoded {decoded}, built {built}", v.name));

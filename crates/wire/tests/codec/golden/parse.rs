@@ -1,23 +1,13 @@
-//! Field values of the vectors as values of this crate.
+//! Parses the JSON fields of test vectors into this crate's types.
 
 use bytes::Bytes;
-use rgroups_wire::Address;
-use rgroups_wire::Digest;
-use rgroups_wire::IpAddress;
-use rgroups_wire::RefDigest;
-use rgroups_wire::SeqnoPair;
-use rgroups_wire::Uuid;
-use rgroups_wire::View;
-use rgroups_wire::ViewId;
-use rgroups_wire::address::ExtendedUuid;
-use rgroups_wire::address::FlagsUuid;
-use rgroups_wire::address::SiteMaster;
-use rgroups_wire::address::SiteUuid;
+use rgroups_wire::address::{ExtendedUuid, FlagsUuid, SiteMaster, SiteUuid};
+use rgroups_wire::{Address, Digest, IpAddress, RefDigest, SeqnoPair, Uuid, View, ViewId};
 use serde_json::Value as Json;
 
 use crate::common::unhex;
 
-/// A text field, or null.
+/// Parses a string field, or null.
 pub(crate) fn text(v: &Json) -> Option<String> {
     v.as_str().map(str::to_string)
 }
@@ -30,12 +20,12 @@ pub(crate) fn flag(v: &Json) -> bool {
     v.as_bool().unwrap()
 }
 
-/// Bytes written as hex digits, or null.
+/// Parses a hex string, or null.
 pub(crate) fn bytes(v: &Json) -> Option<Bytes> {
     v.as_str().map(unhex)
 }
 
-/// An address as the vectors write it: `kind:...`, or `null`.
+/// Parses an address in the vectors' notation: `kind:...`, or `null`.
 pub(crate) fn addr(v: &Json) -> Option<Address> {
     let (kind, rest) = v.as_str()?.split_once(':')?;
     let extended = |uuid| ExtendedUuid { base: FlagsUuid { uuid, flags: 0 }, entries: vec![] };
@@ -60,7 +50,7 @@ pub(crate) fn addr(v: &Json) -> Option<Address> {
     })
 }
 
-/// An address that is there.
+/// Parses a non-null address.
 pub(crate) fn member(v: &Json) -> Address {
     addr(v).unwrap()
 }
@@ -81,7 +71,7 @@ fn uuid(s: &str) -> Uuid {
     Uuid::new((bits >> 64) as u64, bits as u64)
 }
 
-/// `host:port`, where the host may be IPv6 with a scope, or `<null>`.
+/// Parses `host:port`, where the host may be an IPv6 address with a scope, or `<null>`.
 fn ip(s: &str) -> IpAddress {
     let (host, port) = s.rsplit_once(':').unwrap();
     let (host, scope) = host.split_once('%').unwrap_or((host, "0"));
@@ -92,12 +82,12 @@ fn ip(s: &str) -> IpAddress {
     }
 }
 
-/// `creator` and `id`, or the fields with these names.
+/// Parses a view id from the fields named by `creator` and `id`.
 pub(crate) fn view_id(f: &Json, creator: &str, id: &str) -> Option<ViewId> {
     Some(ViewId { creator: addr(&f[creator])?, id: f[id].as_i64()? })
 }
 
-/// A view; its creator is its first member where the vector does not name it.
+/// Parses a view. The creator defaults to the first member.
 pub(crate) fn view(f: &Json) -> Option<View> {
     let members = members(&f["members"])?;
     let creator = addr(&f["creator"]).or_else(|| members.first().cloned())?;

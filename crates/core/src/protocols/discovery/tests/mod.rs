@@ -2,20 +2,12 @@
 
 mod vectors;
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::IpAddress;
-use crate::wire::{self};
+use crate::testing::solo::{Solo, exchange, id, view};
+use crate::wire::{Body, Flags, IpAddress};
+use crate::{DiscoveryEvent, MembershipEvent, wire};
 use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 fn ping() -> Discovery {
     Discovery::new(PingConfig::default())
@@ -69,7 +61,10 @@ fn request(of: PingData, initial: bool) -> wire::Message {
 }
 
 fn join(s: &mut Solo) {
-    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None }));
+    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers {
+        purpose: Purpose::Join,
+        wanted: None,
+    }));
 }
 
 /// The reports that reached the layers above, oldest first.
@@ -200,7 +195,10 @@ fn of_many_that_join_together_none_answers_another() {
 
 #[test]
 fn over_tcp_a_joiner_answers_at_once_as_the_coordinator_may_not_have_been_asked() {
-    let config = TcpPingConfig { initial_hosts: hosts(&[7001, 7002]), ..TcpPingConfig::default() };
+    let config = TcpPingConfig {
+        initial_hosts: hosts(&[7001, 7002]).into_iter().map(Into::into).collect(),
+        ..TcpPingConfig::default()
+    };
     let mut s = member(1, tcpping(config));
     join(&mut s);
     let _ = s.sent();
@@ -222,7 +220,10 @@ fn a_member_that_asks_for_addresses_is_not_taken_for_a_joiner() {
 #[test]
 fn for_other_purposes_each_answer_is_reported_at_once() {
     let mut s = member(1, ping());
-    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Merge, wanted: None }));
+    s.event_down(Event::Discovery(DiscoveryEvent::FindMembers {
+        purpose: Purpose::Merge,
+        wanted: None,
+    }));
     assert!(!sent(&mut s)[0].0.initial);
     s.arrive(2, answer(data(2, true, true)));
     s.arrive(3, answer(data(3, true, false)));
@@ -300,7 +301,8 @@ fn names_and_addresses_are_learned_and_the_transport_is_told() {
     assert_eq!(book.physical(id(2)), Some(at(2)));
     assert_eq!(book.name(id(2)).map(|n| String::from(&**n)), Some("M2".into()));
     let told = |(dir, e): &(Dir, Event)| {
-        *dir == Dir::Down && matches!(e, Event::Discovery(DiscoveryEvent::AddressLearned(m)) if *m == id(2))
+        *dir == Dir::Down
+            && matches!(e, Event::Discovery(DiscoveryEvent::AddressLearned(m)) if *m == id(2))
     };
     assert!(s.below.lock().unwrap().iter().any(told));
 }
@@ -377,7 +379,10 @@ fn unknown_members_of_a_view_are_asked_for_at_once() {
 
 #[test]
 fn over_tcp_every_port_of_the_range_is_asked_but_the_own_one() {
-    let config = TcpPingConfig { initial_hosts: hosts(&[7000]), ..TcpPingConfig::default() };
+    let config = TcpPingConfig {
+        initial_hosts: hosts(&[7000]).into_iter().map(Into::into).collect(),
+        ..TcpPingConfig::default()
+    };
     let mut s = member(1, tcpping(config));
     join(&mut s);
     let asked: Vec<_> = sent(&mut s).into_iter().map(|(_, _, dest)| dest).collect();
@@ -466,8 +471,11 @@ fn a_joiner_finds_the_coordinator_although_its_first_request_is_lost() {
 }
 
 fn asks(ports: &[u16]) -> Solo {
-    let config =
-        TcpPingConfig { initial_hosts: hosts(ports), port_range: 0, ..TcpPingConfig::default() };
+    let config = TcpPingConfig {
+        initial_hosts: hosts(ports).into_iter().map(Into::into).collect(),
+        port_range: 0,
+        ..TcpPingConfig::default()
+    };
     let mut s = member(1, tcpping(config));
     join(&mut s);
     s

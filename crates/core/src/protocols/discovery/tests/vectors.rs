@@ -2,23 +2,11 @@
 //! `dgram_ping_req`, `dgram_ping_rsp` and `dgram_tcpping_req`, and the request of the capture
 //! `tcp3-join-leave` as a stream.
 
-use crate::DiscoveryEvent;
-use crate::MembershipEvent;
-use crate::Command;
-use crate::GroupChange;
-use crate::node::Bound;
-use crate::node::LinkConfig;
-use crate::node::Node;
-use crate::node::NodeEnv;
-use crate::node::RawEvent;
-use crate::node::RawOp;
+use crate::node::{Bound, LinkConfig, Node, NodeEnv, RawEvent, RawOp};
 use crate::protocols::discovery::*;
-use crate::protocols::transport::TcpConfig;
-use crate::protocols::transport::Transport;
-use crate::protocols::transport::TransportConfig;
-use crate::protocols::transport::UdpConfig;
+use crate::protocols::transport::{TcpConfig, Transport, TransportConfig, UdpConfig};
 use crate::testing::solo::Probe;
-use crate::wire;
+use crate::{Command, DiscoveryEvent, GroupChange, MembershipEvent, wire};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -57,7 +45,7 @@ fn node_with(
     ]
     .into();
     let (local, name, port) = me;
-    let bound = Bound { transport: ([127, 0, 0, 1], port).into(), monitor: None };
+    let bound = Bound { transport: ([127, 0, 0, 1], port).into(), listeners: Vec::new() };
     let env = NodeEnv { local, name: name.into(), bound, seed: 1, tracing: false };
     let mut node = Node::from_layers(layers, kind, LinkConfig::default(), env);
     node.submit(Time::ZERO, Command::Connect { cluster: Bytes::from_static(cluster) });
@@ -83,7 +71,10 @@ impl Protocol for Joiner {
 
     fn on_event(&mut self, _dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
         if let Event::Membership(MembershipEvent::Connect) = ev {
-            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None });
+            cx.raise(
+                Dir::Down,
+                DiscoveryEvent::FindMembers { purpose: Purpose::Join, wanted: None },
+            );
         }
         Flow::Pass
     }
@@ -148,7 +139,7 @@ fn a_multicast_request_is_that_of_jgroups() {
 #[test]
 fn a_request_by_address_is_that_of_jgroups() {
     let hosts = TcpPingConfig {
-        initial_hosts: [([127, 0, 0, 1], 7800).into()].into(),
+        initial_hosts: [crate::Endpoint::Addr(([127, 0, 0, 1], 7800).into())].into(),
         port_range: 0,
         ..TcpPingConfig::default()
     };
@@ -160,7 +151,7 @@ fn a_request_by_address_is_that_of_jgroups() {
 #[test]
 fn over_a_stream_the_request_follows_the_handshake() {
     let hosts = TcpPingConfig {
-        initial_hosts: [([127, 0, 0, 1], 17800).into()].into(),
+        initial_hosts: [crate::Endpoint::Addr(([127, 0, 0, 1], 17800).into())].into(),
         port_range: 0,
         ..TcpPingConfig::default()
     };
@@ -214,7 +205,9 @@ fn the_answer_of_jgroups_ends_the_search() {
         physical: Some(from),
     };
     let told = |(_, ev): &(Dir, Event)| match ev {
-        Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }) => *members == [found.clone()],
+        Event::Discovery(DiscoveryEvent::Found { purpose: Purpose::Join, members }) => {
+            *members == [found.clone()]
+        }
         _ => false,
     };
     assert!(events.lock().unwrap().iter().any(told));
@@ -228,7 +221,7 @@ fn on_a_group_of_its_own(me: (Uuid, &str, u16)) -> Node {
 fn mping_request() -> Bytes {
     let mut b = on_a_group_of_its_own((B, "B", 7801));
     let datagrams = core::iter::from_fn(|| b.poll_raw()).filter_map(|op| match op {
-        RawOp::Datagram { to: crate::node::Cast::Discovery, bytes } => Some(bytes),
+        RawOp::Datagram { to: crate::node::Cast::Discovery, bytes, .. } => Some(bytes),
         _ => None,
     });
     let [request] = <[Bytes; 1]>::try_from(datagrams.collect::<Vec<_>>()).unwrap();
@@ -280,13 +273,14 @@ fn a_request_of_another_cluster_on_the_same_group_leaves_no_trace() {
 
 #[test]
 fn when_all_hosts_refuse_a_member_over_streams_does_not_wait() {
-    let initial_hosts = [at(7810), at(7811)].into();
+    let initial_hosts = [at(7810).into(), at(7811).into()].into();
     let hosts = TcpPingConfig { initial_hosts, port_range: 0, ..TcpPingConfig::default() };
     let events = Arc::default();
     let config = TcpConfig::default();
     let mut b = node_with((B, "B", 7801), b"cluster", config, hosts, Arc::clone(&events));
     let ended = || {
-        let is = |(_, ev): &(Dir, Event)| matches!(ev, Event::Discovery(DiscoveryEvent::Found { .. }));
+        let is =
+            |(_, ev): &(Dir, Event)| matches!(ev, Event::Discovery(DiscoveryEvent::Found { .. }));
         events.lock().unwrap().iter().any(is)
     };
     // The hosts, and the same ports on the own host.

@@ -20,50 +20,27 @@ mod tests;
 
 pub use search::monitor_port;
 
-use crate::DiscoveryEvent;
-use crate::FailureEvent;
-use crate::MembershipEvent;
 use super::report_suspects;
-use crate::Replied;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Evidence;
-use crate::Flow;
-use crate::Group;
-use crate::Purpose;
-use crate::Query;
-use crate::Suspicion;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::attributes;
-use crate::stack::net::ConnId;
-use crate::stack::net::NetEvent;
-use crate::stack::net::NetOp;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::Message as WireMessage;
-use crate::wire::ProtId;
-use crate::wire::header::FdSock2Header;
-use crate::wire::header::FdSock2Kind;
+use crate::stack::net::{ConnId, NetEvent, NetOp, StreamEvent, StreamOp};
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
+use crate::wire::header::{FdSock2Header, FdSock2Kind};
+use crate::wire::tcp::FdSock2Frame;
+use crate::wire::{
+    Address, Body, Decode, DecodeError, DecodeErrorKind, Encode, Header, Message as WireMessage,
+    ProtId,
+};
+use crate::{
+    Batch, Cx, Dir, DiscoveryEvent, DropReason, Event, Evidence, FailureEvent, Flow, Group,
+    MembershipEvent, Purpose, Query, Replied, Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use bytes::Bytes;
+use core::net::SocketAddr;
 use core::time::Duration;
-use search::Found;
-use search::Search;
-use search::Step;
+use search::{Found, Search, Step};
 
 attributes! {
     /// Failure detection by connections in a ring (JGroups `FD_SOCK2`).
@@ -197,7 +174,7 @@ impl FdSock2 {
         match self.watch {
             Watch::Nobody => {}
             Watch::Searching { neighbour } => self.give_up_search(neighbour, Found::Watch, cx),
-            Watch::Connected { conn, .. } => cx.net(NetOp::MonitorClose { conn }),
+            Watch::Connected { conn, .. } => stream(StreamOp::Close { conn }, cx),
             Watch::Waiting { .. } => cx.disarm(RETRY),
         }
         self.watch = Watch::Nobody;
@@ -210,7 +187,10 @@ impl FdSock2 {
             // No suspicion: nothing is known. Whoever knows the address is asked.
             self.wait(neighbour, ADDRESS_WAIT, cx);
             let wanted = Some([neighbour].into());
-            cx.raise(Dir::Down, DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted });
+            cx.raise(
+                Dir::Down,
+                DiscoveryEvent::FindMembers { purpose: Purpose::Addresses, wanted },
+            );
         }
     }
 
@@ -232,7 +212,7 @@ impl FdSock2 {
         let conn = ConnId(self.next_conn);
         self.next_conn += 1;
         let to = search.dial(conn, self.config.offset);
-        cx.net(NetOp::MonitorConnect { conn, to });
+        stream(StreamOp::Connect { conn, to }, cx);
         cx.arm(TimerKey(SEARCH + conn.0), cx.now + self.config.connect_timeout);
         self.searches.push(search);
     }
@@ -247,7 +227,7 @@ impl FdSock2 {
         let of = |s: &&Search| s.member == member && s.found == found;
         if let Some(conn) = self.searches.iter().find(of).map(|s| s.conn) {
             self.take_search(conn, cx);
-            cx.net(NetOp::MonitorClose { conn });
+            stream(StreamOp::Close { conn }, cx);
         }
     }
 
@@ -258,7 +238,7 @@ impl FdSock2 {
             Step::Refused | Step::Closed => {}
             Step::Silent | Step::Stranger | Step::Member => {
                 if step != Step::Member || search.found != Found::Watch {
-                    cx.net(NetOp::MonitorClose { conn });
+                    stream(StreamOp::Close { conn }, cx);
                 }
             }
         }
@@ -401,7 +381,11 @@ impl FdSock2 {
         self.look_right(cx);
     }
 
-    fn on_frame(&mut self, conn: ConnId, src: Uuid, header: &FdSock2Header, cx: &mut Cx<'_>) {
+    fn on_frame(&mut self, peer: SocketAddr, frame: Bytes, cx: &mut Cx<'_>) {
+        let (src, header) = match decode_frame(frame) {
+            Ok(parts) => parts,
+            Err(error) => return cx.drop_undecodable(error, Some(peer)),
+        };
         match header.kind {
             FdSock2Kind::Connect => {
                 let cluster = String::from_utf8_lossy(&cx.group().cluster).into_owned();
@@ -411,16 +395,18 @@ impl FdSock2 {
                     cluster: Some(cluster),
                     server: Some(cx.local().into()),
                 };
-                cx.net(NetOp::MonitorSend { conn, header });
+                stream(StreamOp::Reply { peer, frame: encode_frame(header, cx) }, cx);
             }
             FdSock2Kind::ConnectResponse => {
-                let Some(search) = self.searches.iter().find(|s| s.conn == conn) else { return };
                 let who = header.server.as_ref().and_then(Address::uuid);
                 let ours =
                     header.cluster.as_ref().map(String::as_bytes) == Some(&cx.group().cluster[..]);
-                let step =
-                    if who == Some(search.member) && ours { Step::Member } else { Step::Stranger };
-                self.on_step(conn, step, cx);
+                // The response identifies the listener, and so answers every search that dialled it.
+                let waiting = self.searches.iter().filter(|s| s.awaiting && s.dialled == peer);
+                for (conn, member) in waiting.map(|s| (s.conn, s.member)).collect::<Vec<_>>() {
+                    let found = who == Some(member) && ours;
+                    self.on_step(conn, if found { Step::Member } else { Step::Stranger }, cx);
+                }
             }
             FdSock2Kind::Suspect | FdSock2Kind::Unsuspect => {
                 cx.drop_from_peer(DropReason::Malformed, Some(src));
@@ -452,6 +438,21 @@ fn multicast(kind: FdSock2Kind, members: impl Iterator<Item = Uuid>, cx: &mut Cx
     );
 }
 
+fn stream(op: StreamOp, cx: &mut Cx<'_>) {
+    cx.net(NetOp::Stream(ProtId::FD_SOCK2, op));
+}
+
+fn encode_frame(header: FdSock2Header, cx: &Cx<'_>) -> Bytes {
+    FdSock2Frame { src: Some(cx.local().into()), header }.to_bytes()
+}
+
+fn decode_frame(frame: Bytes) -> Result<(Uuid, FdSock2Header), DecodeError> {
+    let at = frame.len();
+    let FdSock2Frame { src, header } = FdSock2Frame::from_bytes(frame)?;
+    let no_source = DecodeError { what: "FD_SOCK2 source", kind: DecodeErrorKind::BadValue, at };
+    Ok((src.as_ref().and_then(Address::uuid).ok_or(no_source)?, header))
+}
+
 impl Protocol for FdSock2 {
     fn spec(&self) -> Spec {
         Spec {
@@ -468,7 +469,7 @@ impl Protocol for FdSock2 {
         self.leaving = true;
         self.look_right(cx);
         for search in core::mem::take(&mut self.searches) {
-            cx.net(NetOp::MonitorClose { conn: search.conn });
+            stream(StreamOp::Close { conn: search.conn }, cx);
         }
         self.suspects.clear();
         self.accused.clear();
@@ -560,32 +561,26 @@ impl Protocol for FdSock2 {
     }
 
     fn on_net(&mut self, ev: NetEvent, cx: &mut Cx<'_>) {
+        let NetEvent::Stream(_, ev) = ev else { return };
         match ev {
-            NetEvent::MonitorConnected { conn } => {
-                if let Some(search) = self.searches.iter().find(|s| s.conn == conn) {
+            StreamEvent::Connected { conn } => {
+                if let Some(search) = self.searches.iter_mut().find(|s| s.conn == conn) {
                     let header = FdSock2Header {
                         kind: FdSock2Kind::Connect,
                         members: Vec::new(),
                         cluster: None,
                         server: Some(search.member.into()),
                     };
-                    cx.net(NetOp::MonitorSend { conn, header });
+                    search.awaiting = true;
+                    stream(StreamOp::Send { conn, frame: encode_frame(header, cx) }, cx);
                 }
             }
-            NetEvent::MonitorFailed { conn, refused } => {
+            StreamEvent::Failed { conn, refused } => {
                 let step = if refused { Step::Refused } else { Step::Silent };
                 self.on_step(conn, step, cx);
             }
-            NetEvent::MonitorFrame { conn, src, header } => self.on_frame(conn, src, &header, cx),
-            NetEvent::MonitorClosed { conn, graceful } => self.on_closed(conn, graceful, cx),
-            NetEvent::MonitorAccepted { .. } => {}
-            NetEvent::Frame { .. }
-            | NetEvent::Run { .. }
-            | NetEvent::Undecodable { .. }
-            | NetEvent::ConnectionRefused(_)
-            | NetEvent::Discovery(_) => {
-                cx.drop_from_peer(DropReason::Malformed, None);
-            }
+            StreamEvent::Frame { peer, frame } => self.on_frame(peer, frame, cx),
+            StreamEvent::Closed { conn, graceful } => self.on_closed(conn, graceful, cx),
         }
     }
 

@@ -50,6 +50,10 @@ pub(super) struct Search {
     pub(super) conn: ConnId,
     /// Every port so far says that the member is not there.
     pub(super) absent: bool,
+    /// The address of the current attempt.
+    pub(super) dialled: SocketAddr,
+    /// Whether the current attempt has sent its request.
+    pub(super) awaiting: bool,
     transport: SocketAddr,
     index: u16,
     closed: u8,
@@ -62,14 +66,25 @@ impl Search {
     /// Begins at the first port. `transport`: where the member's transport receives.
     pub(super) fn new(member: Uuid, transport: SocketAddr, found: Found) -> Self {
         let (conn, absent) = (ConnId(0), true);
-        Self { member, found, conn, absent, transport, index: 0, closed: 0 }
+        Self {
+            member,
+            found,
+            conn,
+            absent,
+            dialled: transport,
+            awaiting: false,
+            transport,
+            index: 0,
+            closed: 0,
+        }
     }
 
     /// Goes on under the name `conn`; says where to.
     pub(super) fn dial(&mut self, conn: ConnId, offset: u16) -> SocketAddr {
         self.conn = conn;
         let port = monitor_port(self.transport.port(), offset, self.index);
-        SocketAddr::new(self.transport.ip(), port)
+        (self.dialled, self.awaiting) = (SocketAddr::new(self.transport.ip(), port), false);
+        self.dialled
     }
 
     /// Takes note of what became of a port; says whether there is another to try.

@@ -1,19 +1,11 @@
 //! FD_SOCK2 over real edges and a network with delays; and alone, for what it says.
 
-use crate::DiscoveryEvent;
-use crate::FailureEvent;
-use crate::MembershipEvent;
 use super::*;
-use crate::Group;
-use crate::Protocol;
 use crate::node::Port;
-use crate::node::pipe::Net;
-use crate::node::pipe::monitor;
-use crate::protocols::failure::VerifySuspect2;
-use crate::protocols::failure::VerifySuspect2Config;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
+use crate::node::tests::pipe::{Net, monitor};
+use crate::protocols::failure::{VerifySuspect2, VerifySuspect2Config};
+use crate::testing::solo::{Solo, id, view};
+use crate::{DiscoveryEvent, FailureEvent, Group, MembershipEvent, Protocol};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -58,7 +50,7 @@ fn each_member_watches_its_right_neighbour_and_nobody_is_suspected() {
     let net = ring(4, 1, alone);
     assert!((0..4).all(|i| net.gauge(i, "connected") == 1));
     let pairs = [(0, 1), (1, 2), (2, 3), (3, 0)];
-    assert!(pairs.iter().all(|(a, b)| net.streams_between(Port::Monitor, *a, *b) == 1));
+    assert!(pairs.iter().all(|(a, b)| net.streams_between(Port::MONITOR, *a, *b) == 1));
     assert!(accused(&net).is_empty());
 }
 
@@ -72,7 +64,7 @@ fn two_members_that_connect_at_the_same_time_share_one_connection() {
         net.run(ms(900));
         assert_eq!((net.gauge(0, "connected"), net.gauge(1, "connected")), (1, 1), "seed {seed}");
         net.run(ms(3_000));
-        assert_eq!(net.streams_between(Port::Monitor, 0, 1), 1, "seed {seed}");
+        assert_eq!(net.streams_between(Port::MONITOR, 0, 1), 1, "seed {seed}");
         assert!(accused(&net).is_empty(), "seed {seed}");
     }
 }
@@ -87,7 +79,7 @@ fn a_killed_member_is_suspected_by_its_left_neighbour_and_reported_by_the_coordi
     assert_eq!(net.suspected(0), [dead]);
     assert!(net.suspected(1).is_empty() && net.suspected(3).is_empty());
     net.run(ms(100));
-    assert_eq!(net.streams_between(Port::Monitor, 1, 3), 1, "the next one is watched");
+    assert_eq!(net.streams_between(Port::MONITOR, 1, 3), 1, "the next one is watched");
 }
 
 #[test]
@@ -177,7 +169,7 @@ fn a_leave_is_no_suspicion() {
         net.install_at(2, 2, &[0, 2]);
         net.run(ms(10_000));
         assert!(accused(&net).is_empty(), "seed {seed}");
-        assert_eq!(net.streams_between(Port::Monitor, 0, 2), 1, "seed {seed}");
+        assert_eq!(net.streams_between(Port::MONITOR, 0, 2), 1, "seed {seed}");
     }
 }
 
@@ -250,7 +242,9 @@ fn suspect(kind: FdSock2Kind, members: &[u64]) -> WireMessage {
 fn above(s: &Solo) -> Vec<Uuid> {
     let seen = s.above.lock().expect("nobody panics");
     let lists = seen.iter().filter_map(|(_, e)| match e {
-        Event::Failure(FailureEvent::Suspect(l)) => Some(l.iter().map(|s| s.member).collect::<Vec<_>>()),
+        Event::Failure(FailureEvent::Suspect(l)) => {
+            Some(l.iter().map(|s| s.member).collect::<Vec<_>>())
+        }
         _ => None,
     });
     lists.flatten().collect()
@@ -258,19 +252,28 @@ fn above(s: &Solo) -> Vec<Uuid> {
 
 /// The member connects to `m`, which answers.
 fn connect(s: &mut Solo, m: u64) -> ConnId {
-    let Some(NetOp::MonitorConnect { conn, to }) = s.stack.poll_net() else {
+    let Some(NetOp::Stream(_, StreamOp::Connect { conn, to })) = s.stack.poll_net() else {
         panic!("it connects")
     };
     assert_eq!(u64::from(to.port()), 7100 + m);
-    s.stack.receive(s.now, NetEvent::MonitorConnected { conn });
-    assert!(matches!(s.stack.poll_net(), Some(NetOp::MonitorSend { .. })));
+    s.stack.receive(s.now, NetEvent::Stream(ProtId::FD_SOCK2, StreamEvent::Connected { conn }));
+    assert!(matches!(s.stack.poll_net(), Some(NetOp::Stream(_, StreamOp::Send { .. }))));
     let header = FdSock2Header {
         kind: FdSock2Kind::ConnectResponse,
         members: Vec::new(),
         cluster: Some(String::from_utf8_lossy(&s.stack.group().cluster).into_owned()),
         server: Some(id(m).into()),
     };
-    s.stack.receive(s.now, NetEvent::MonitorFrame { conn, src: id(m), header });
+    s.stack.receive(
+        s.now,
+        NetEvent::Stream(
+            ProtId::FD_SOCK2,
+            StreamEvent::Frame {
+                peer: to,
+                frame: FdSock2Frame { src: Some(id(m).into()), header }.to_bytes(),
+            },
+        ),
+    );
     conn
 }
 
@@ -284,13 +287,19 @@ fn refuse_all(s: &mut Solo) -> Vec<WireMessage> {
         }
         for op in ops {
             match op {
-                NetOp::MonitorConnect { conn, .. } => {
-                    s.stack.receive(s.now, NetEvent::MonitorFailed { conn, refused: true });
+                NetOp::Stream(_, StreamOp::Connect { conn, .. }) => {
+                    s.stack.receive(
+                        s.now,
+                        NetEvent::Stream(
+                            ProtId::FD_SOCK2,
+                            StreamEvent::Failed { conn, refused: true },
+                        ),
+                    );
                 }
                 NetOp::Frame(f) => sent.extend(f.messages.into_iter().map(|m| m.wire)),
                 NetOp::Run(_)
-                | NetOp::MonitorSend { .. }
-                | NetOp::MonitorClose { .. }
+                | NetOp::Stream(..)
+                | NetOp::Provider(..)
                 | NetOp::RetainPeers(_)
                 | NetOp::Discovery(_)
                 | NetOp::Shutdown => {}
@@ -304,12 +313,15 @@ fn ports_are_tried_in_turn_and_refusal_on_all_is_a_suspicion() {
     let mut s = member(&[1, 2, 3]);
     let mut ports = Vec::new();
     for _ in 0..4 {
-        let Some(NetOp::MonitorConnect { conn, to }) = s.stack.poll_net() else {
+        let Some(NetOp::Stream(_, StreamOp::Connect { conn, to })) = s.stack.poll_net() else {
             panic!("it connects")
         };
         assert!(above(&s).is_empty());
         ports.push(to.port());
-        s.stack.receive(s.now, NetEvent::MonitorFailed { conn, refused: true });
+        s.stack.receive(
+            s.now,
+            NetEvent::Stream(ProtId::FD_SOCK2, StreamEvent::Failed { conn, refused: true }),
+        );
     }
     assert_eq!(ports, [7102, 7103, 7104, 7105]);
     assert_eq!(above(&s), [id(2)]);
@@ -349,10 +361,10 @@ fn who_was_cleared_is_announced_and_watched_again() {
                         Some(Header::FdSock2(h)) if h.kind == FdSock2Kind::Unsuspect)
                 });
             }
-            NetOp::MonitorConnect { to, .. } => dialled |= to.port() == 7102,
+            NetOp::Stream(_, StreamOp::Connect { to, .. }) => dialled |= to.port() == 7102,
             NetOp::Run(_)
-            | NetOp::MonitorSend { .. }
-            | NetOp::MonitorClose { .. }
+            | NetOp::Stream(..)
+            | NetOp::Provider(..)
             | NetOp::RetainPeers(_)
             | NetOp::Discovery(_)
             | NetOp::Shutdown => {}
@@ -369,13 +381,15 @@ fn an_unknown_address_is_asked_for_and_is_no_suspicion() {
     assert!(above(&s).is_empty());
     let asked = |s: &Solo| {
         let seen = s.below.lock().expect("nobody panics");
-        seen.iter().filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::FindMembers { .. }))).count()
+        seen.iter()
+            .filter(|(_, e)| matches!(e, Event::Discovery(DiscoveryEvent::FindMembers { .. })))
+            .count()
     };
     assert_eq!(asked(&s), 6);
     let physical = Some(([127, 0, 0, 1], 7002).into());
     s.stack.inject_change(crate::GroupChange::Learn { member: id(2), name: None, physical });
     s.run(ms(500));
-    assert!(matches!(s.stack.poll_net(), Some(NetOp::MonitorConnect { .. })));
+    assert!(matches!(s.stack.poll_net(), Some(NetOp::Stream(_, StreamOp::Connect { .. }))));
 }
 
 #[test]
@@ -445,7 +459,9 @@ fn who_is_there_although_it_does_not_act_is_not_suspected() {
         s.arrive(4, suspect(FdSock2Kind::Suspect, &[2]));
     }
     let conn = connect(&mut s, 3);
-    assert!(matches!(s.stack.poll_net(), Some(NetOp::MonitorClose { conn: c }) if c == conn));
+    assert!(
+        matches!(s.stack.poll_net(), Some(NetOp::Stream(_, StreamOp::Close { conn: c })) if c == conn)
+    );
     assert!(above(&s).is_empty() && s.stack.poll_net().is_none());
 }
 

@@ -1,25 +1,13 @@
-//! Asking a suspect through others. Between tagged members only (docs/wire-extensions.md).
+//! Asking a suspect through others. Between tagged members only (docs/reference/wire-extensions.md).
 
-use super::VerifySuspect2;
-use super::ask;
-use crate::Cx;
-use crate::DropReason;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
+use super::{VerifySuspect2, ask};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Message as WireMessage;
-use crate::wire::Reader;
-use crate::wire::Writer;
-use crate::wire::header::VerifyHeader;
-use crate::wire::header::VerifyKind;
+use crate::wire::header::{VerifyHeader, VerifyKind};
+use crate::wire::{
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, Message as WireMessage, Reader,
+    Writer,
+};
+use crate::{Cx, DropReason, Message, Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -16,37 +16,17 @@ mod indirect_probe;
 #[cfg(test)]
 mod tests;
 
-use crate::FailureEvent;
-use crate::MembershipEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Evidence;
-use crate::Flow;
-use crate::Query;
-use crate::Suspicion;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::attributes;
-use crate::stack::protocol::Facility;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::wire::Body;
-use crate::wire::Header;
-use crate::wire::Message as WireMessage;
-use crate::wire::ProtId;
-use crate::wire::header::VerifyHeader;
-use crate::wire::header::VerifyKind;
+use crate::stack::protocol::{Facility, Interests, Protocol, Spec};
+use crate::wire::header::{VerifyHeader, VerifyKind};
+use crate::wire::{Body, Header, Message as WireMessage, ProtId};
+use crate::{
+    Batch, Cx, Dir, DropReason, Event, Evidence, FailureEvent, Flow, MembershipEvent, Query,
+    Suspicion, Time, TimerKey, Trace, Uuid, attributes,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
-use indirect_probe::Helper;
-use indirect_probe::Payload;
+use indirect_probe::{Helper, Payload};
 
 attributes! {
     /// Asks suspects whether they live before they are excluded (JGroups `VERIFY_SUSPECT2`).

@@ -1,15 +1,10 @@
 //! What is asked, what ends it, and what of it goes up.
 
-use crate::FailureEvent;
 use super::*;
-use crate::View;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
-use crate::testing::solo::view;
+use crate::testing::solo::{Solo, id, pass_time, view};
 use crate::types::capabilities;
-use crate::wire::Decode;
-use crate::wire::Encode;
+use crate::wire::{Decode, Encode};
+use crate::{FailureEvent, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
@@ -64,7 +59,11 @@ fn an_answer_clears_the_suspect_above_and_below() {
     s.run(Duration::from_secs(10));
     assert!(passed(&s).is_empty());
     let below = s.below.lock().unwrap();
-    assert!(below.iter().any(|(d, e)| *d == Dir::Down && matches!(e, Event::Failure(FailureEvent::Unsuspect(_)))));
+    assert!(
+        below.iter().any(
+            |(d, e)| *d == Dir::Down && matches!(e, Event::Failure(FailureEvent::Unsuspect(_)))
+        )
+    );
 }
 
 #[test]
@@ -160,7 +159,9 @@ fn who_accused_the_suspect_and_why_goes_up_with_it() {
     let expected = Suspicion { member: id(2), by: id(5), why: Evidence::ConnectionClosed };
     let seen = s.above.lock().unwrap();
     assert!(
-        seen.iter().any(|(_, e)| matches!(e, Event::Failure(FailureEvent::Suspect(l)) if *l == [expected])),
+        seen.iter().any(
+            |(_, e)| matches!(e, Event::Failure(FailureEvent::Suspect(l)) if *l == [expected])
+        ),
         "{seen:?}"
     );
 }
@@ -252,7 +253,7 @@ fn a_stranger_is_asked_for_nothing_and_believed_nothing() {
     assert_eq!(let_through(&mut g), Some(Time::ZERO + Duration::from_millis(1500)));
 }
 
-/// The vectors of docs/wire-extensions.md.
+/// The vectors of docs/reference/wire-extensions.md.
 #[test]
 fn the_bytes_are_those_of_the_document() {
     let mut bytes = Vec::from([1]);

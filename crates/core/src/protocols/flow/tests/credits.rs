@@ -1,13 +1,9 @@
 //! A pair of accounts on an imperfect network, against the rules that must hold at every instant
 //! (INVARIANTS E1, E2, E4, E7, E9).
 
-use crate::Rng;
-use crate::Time;
-use crate::protocols::flow::credits::Account;
-use crate::protocols::flow::credits::Terms;
-use crate::protocols::flow::credits::Transit;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::protocols::flow::credits::{Account, Terms, Transit};
+use crate::{Rng, Time};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 

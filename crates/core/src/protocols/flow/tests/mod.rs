@@ -2,26 +2,12 @@
 
 mod credits;
 
-use super::CreditRequests;
-use super::MfcConfig;
-use super::UfcConfig;
-use crate::Pool;
-use crate::Rng;
-use crate::SendRefusal;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
+use super::{CreditRequests, MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;
-use crate::types::attributes::Attributes;
-use crate::types::attributes::ByteSize;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::Message;
-use crate::wire::ProtId;
+use crate::types::attributes::{Attributes, ByteSize};
 use crate::wire::header::FcHeader;
+use crate::wire::{Body, Flags, Header, Hints, Message, ProtId};
+use crate::{Pool, Rng, SendRefusal, Time, Trace, Uuid, View};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;

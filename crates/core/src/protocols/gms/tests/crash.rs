@@ -1,5 +1,5 @@
-use crate::FailureEvent;
 use super::*;
+use crate::FailureEvent;
 use crate::protocols::gms::payload;
 
 #[test]

@@ -1,10 +1,8 @@
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
-use crate::Digest;
 use crate::protocols::gms::payload;
 use crate::testing::solo::view;
 use crate::wire::Flags;
+use crate::{Digest, MembershipEvent, StabilityEvent};
 
 fn welcome(v: &View, digest: &Digest) -> wire::Message {
     payload::join_response(id(9), v, digest, Flags::empty()).unwrap().wire
@@ -128,7 +126,7 @@ fn nobody_but_who_was_asked_can_let_us_in() {
 #[test]
 fn a_refusal_ends_the_join() {
     let mut c = joiner();
-    let refusal = wire::JoinRsp::refusal("authentication failed");
+    let refusal = wire::JoinRsp::reject("authentication failed");
     let v = view(4, &[1, 9]);
     let mut m = welcome(&v, &digest_of(&v));
     m.body = wire::Body::bytes(wire::Encode::to_bytes(&refusal));

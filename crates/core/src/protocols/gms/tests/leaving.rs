@@ -1,5 +1,5 @@
-use crate::MembershipEvent;
 use super::*;
+use crate::MembershipEvent;
 use crate::protocols::gms::payload;
 use crate::wire::Flags;
 
@@ -225,9 +225,9 @@ fn a_member_that_may_have_missed_the_leavers_view_does_not_confirm_the_leave() {
 
 #[test]
 fn leave_notices_have_the_documented_bytes() {
-    use payload::LeaveNotice::Acknowledged;
-    use payload::LeaveNotice::Queued;
-    use payload::LeaveNotice::{self};
+    use payload::LeaveNotice::{
+        Acknowledged, Queued, {self},
+    };
     for (notice, bytes) in
         [(Queued, [0x52, 0x47, 0x4c, 0x2e]), (Acknowledged, [0x52, 0x47, 0x4c, 0x21])]
     {

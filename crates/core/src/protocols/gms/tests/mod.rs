@@ -10,45 +10,22 @@ mod reliable;
 mod views;
 mod waiting;
 
-use crate::DiscoveryEvent;
-use crate::FailureEvent;
-use crate::MembershipEvent;
-use super::Gms;
-use super::GmsConfig;
-use crate::Replied;
-use crate::AppEvent;
-use crate::Cx;
-use crate::Dir;
-use crate::Evidence;
-use crate::Flow;
-use crate::Group;
-use crate::Suspicion;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::merge3::Merge3;
-use crate::protocols::merge3::Merge3Config;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
-use crate::protocols::reliable::ReliableUnicast;
-use crate::protocols::reliable::Unicast3Config;
-use crate::protocols::stable::Stable;
-use crate::protocols::stable::StableConfig;
-use crate::stack::event::Event;
-use crate::stack::event::Found;
-use crate::stack::event::Purpose;
+use super::{Gms, GmsConfig};
+use crate::protocols::merge3::{Merge3, Merge3Config};
+use crate::protocols::reliable::{
+    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
+};
+use crate::protocols::stable::{Stable, StableConfig};
+use crate::stack::event::{Event, Found, Purpose};
+use crate::stack::protocol::{Interests, Protocol, Spec};
 use crate::stack::query::Query;
-use crate::stack::protocol::Interests;
-use crate::stack::protocol::Protocol;
-use crate::stack::protocol::Spec;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
+use crate::testing::solo::{Solo, exchange, id};
 use crate::wire::header::GmsKind;
-use crate::wire::{self};
+use crate::wire::{Header, ProtId, SeqnoPair};
+use crate::{
+    AppEvent, Cx, Dir, DiscoveryEvent, Evidence, FailureEvent, Flow, Group, MembershipEvent,
+    Replied, Suspicion, Trace, Uuid, View, wire,
+};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -75,7 +52,11 @@ impl Protocol for Below {
     }
 
     fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
-        if let (Dir::Down, Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, .. })) = (dir, ev) {
+        if let (
+            Dir::Down,
+            Event::Discovery(DiscoveryEvent::FindMembers { purpose: Purpose::Join, .. }),
+        ) = (dir, ev)
+        {
             let members = self.world.lock().unwrap().clone();
             cx.raise(Dir::Up, DiscoveryEvent::Found { purpose: Purpose::Join, members });
         }
@@ -86,9 +67,7 @@ impl Protocol for Below {
         let n = *self.sent.lock().unwrap();
         let pair = |m: Uuid| (m, SeqnoPair { delivered: n, received: n });
         match query {
-            Query::Digest(reply) => {
-                reply.send(group.members().iter().copied().map(pair).collect())
-            }
+            Query::Digest(reply) => reply.send(group.members().iter().copied().map(pair).collect()),
             Query::DigestOf(m, reply) => reply.send([pair(*m)].into_iter().collect()),
             _ => None,
         }

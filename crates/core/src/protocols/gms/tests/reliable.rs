@@ -1,8 +1,6 @@
 //! The same over NAKACK2, UNICAST3 and STABLE, on a network that loses messages.
 
-use super::churn::expect_one_group;
-use super::churn::notice_for;
-use super::churn::split_at_random;
+use super::churn::{expect_one_group, notice_for, split_at_random};
 use super::*;
 use crate::Rng;
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-use crate::MembershipEvent;
 use super::*;
+use crate::MembershipEvent;
 use crate::protocols::gms::payload;
 use crate::testing::solo::view;
 

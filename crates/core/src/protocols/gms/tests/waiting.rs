@@ -1,14 +1,10 @@
 //! Views that wait: what is below says when the tails are repaired, and a test says it in its place.
 
-use crate::FailureEvent;
-use crate::FlushEvent;
 use super::*;
-use crate::Digest;
-use crate::Message;
-use crate::ViewId;
+use crate::protocols::gms::payload;
 use crate::protocols::gms::payload::JoinAnswer;
-use crate::protocols::gms::payload::{self};
 use crate::types::capabilities;
+use crate::{Digest, FailureEvent, FlushEvent, Message, ViewId};
 
 fn survivor(n: u64) -> Uuid {
     capabilities::tagged(n << 32, n, capabilities::TAIL_REPAIR)
@@ -75,7 +71,9 @@ impl Waiting {
 
     fn suspect(&mut self, n: u64) {
         let (member, by, why) = (survivor(n), survivor(1), Evidence::NobodyListens);
-        self.node.event_up(Event::Failure(FailureEvent::Suspect([Suspicion { member, by, why }].into())));
+        self.node.event_up(Event::Failure(FailureEvent::Suspect(
+            [Suspicion { member, by, why }].into(),
+        )));
         self.node.run(ms(100));
     }
 

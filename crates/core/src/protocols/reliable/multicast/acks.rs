@@ -7,39 +7,19 @@
 //! no sender purges those messages. A sender that is unreachable for longer can purge them, and then
 //! tells the joiner to skip them.
 
-use crate::AckEvent;
-use crate::FlowEvent;
-use crate::StabilityEvent;
 use super::super::backlog::Backlog;
-use super::super::intake::Capacity;
-use super::super::intake::Intake;
-use super::super::intake::in_window;
+use super::super::intake::{Capacity, Intake, in_window};
 use super::super::window::Window;
 use super::ReliableMulticast;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Event;
-use crate::Flow;
-use crate::Message;
-use crate::Pool;
-use crate::Query;
-use crate::SendRefusal;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::stack::query::Outstanding;
-use crate::stack::query::SendCapacity;
+use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
 use crate::types::suspensions::Suspensions;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Flags, Header};
+use crate::{
+    AckEvent, Batch, Consumed, Cx, Dir, DropReason, Event, Flow, FlowEvent, Message, Pool, Query,
+    SendRefusal, StabilityEvent, Time, Trace, Uuid, View, wire,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -6,29 +6,15 @@
 //! that no outage outlasts the announcements and a healthy group becomes quiet. JGroups members
 //! cannot be asked; for them the multicasts go on until the message is stable.
 
-use crate::FlowEvent;
-use super::super::window::LEAST_COST;
-use super::super::window::Window;
+use super::super::window::{LEAST_COST, Window};
 use super::ReliableMulticast;
-use super::config::MulticastSettings;
-use super::config::Purging;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::Duration;
-use crate::Group;
-use crate::Message;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
+use super::config::{MulticastSettings, Purging};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{
+    Batch, Cx, Dir, Duration, FlowEvent, Group, Message, Time, TimerKey, Trace, Uuid, wire,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -1,27 +1,15 @@
 //! Events from above: views and digests make and unmake windows, stability empties them. Our own
 //! window is never touched by a digest: nobody knows better than we what we sent.
 
-use crate::AckEvent;
-use crate::FlushEvent;
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use crate::StateEvent;
 use super::super::syncs::Arrivals;
 use super::super::window::Window;
-use super::Phase;
-use super::ReliableMulticast;
-use super::Sender;
-use crate::Batch;
-use crate::Cx;
-use crate::Digest;
-use crate::Dir;
-use crate::Event;
-use crate::Group;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
+use super::{Phase, ReliableMulticast, Sender};
 use crate::protocols::sequencer::void_if_relieved;
 use crate::wire::SeqnoPair;
+use crate::{
+    AckEvent, Batch, Cx, Digest, Dir, Event, FlushEvent, Group, MembershipEvent, StabilityEvent,
+    StateEvent, Trace, Uuid, View,
+};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {
@@ -29,7 +17,9 @@ impl ReliableMulticast {
         match ev {
             Event::Membership(MembershipEvent::PendingView(v)) => self.add_members(v, cx),
             Event::Membership(MembershipEvent::View(v)) => self.install(v, cx),
-            Event::Flush(FlushEvent::Freeze { view, synchronous }) => self.freeze(view, *synchronous, cx),
+            Event::Flush(FlushEvent::Freeze { view, synchronous }) => {
+                self.freeze(view, *synchronous, cx)
+            }
             Event::Flush(FlushEvent::Thaw) => self.thaw(cx),
             Event::Ack(AckEvent::Confirm(None)) => self.ask_to_confirm(cx),
             Event::Flush(FlushEvent::ViewOvertaken) => self.repair.hurry(cx.now),

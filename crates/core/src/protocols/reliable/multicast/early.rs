@@ -2,15 +2,10 @@
 //! members yet only the highest number is remembered, so that it can be asked for once they are.
 
 use super::super::payload_arena::PayloadArena;
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Uuid;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
 use crate::wire::header::NakAckHeader;
-use alloc::collections::BTreeMap;
-use alloc::collections::VecDeque;
+use crate::wire::{ProtId, SeqnoPair};
+use crate::{Batch, Cx, DropReason, Uuid};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 /// Messages of all senders that wait.

@@ -3,26 +3,15 @@
 //! until it is answered. JGroups members cannot be asked.
 
 use super::ReliableMulticast;
-use crate::Cx;
-use crate::DropReason;
-use crate::Group;
-use crate::Message;
-use crate::Query;
-use crate::Uuid;
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::{Body, Decode, Encode, Flags, Header};
+use crate::{Cx, DropReason, Group, Message, Query, Uuid, wire};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// The payloads, under `HIGHEST_SEQNO` in a unicast (docs/wire-extensions.md).
+/// The payloads, under `HIGHEST_SEQNO` in a unicast (docs/reference/wire-extensions.md).
 const QUESTION: &[u8] = b"RGH?";
 const ANSWER: &[u8] = b"RGH!";
 const PURGED: &[u8] = b"RGH<";
@@ -65,8 +54,7 @@ impl ReliableMulticast {
             streams.insert(None, up_to(last, local));
         }
         if let Some(sequencer) = cx.ask_above(|reply| Query::Sequencer(reply))
-            && let Some((id, sender)) =
-                sequencer.and_then(|m| self.senders.get_key_value(&m))
+            && let Some((id, sender)) = sequencer.and_then(|m| self.senders.get_key_value(&m))
         {
             streams.insert(Some(*id), up_to(sender.window.delivered(), *id));
         }
@@ -157,7 +145,7 @@ fn parse(m: &Message) -> Option<(&[u8], Option<Uuid>)> {
 mod tests {
     use super::*;
 
-    /// The vector of docs/wire-extensions.md.
+    /// The vector of docs/reference/wire-extensions.md.
     #[test]
     fn a_question_about_the_sequencer_matches_the_documented_bytes() {
         let stream = Some(Uuid::new(1, 2));

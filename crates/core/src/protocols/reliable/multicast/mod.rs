@@ -20,60 +20,31 @@ mod runs;
 mod serve;
 mod sync;
 
-pub use config::MulticastSettings;
-pub use config::Nakack2Config;
-pub use config::Nakack4Config;
+pub use config::{MulticastSettings, Nakack2Config, Nakack4Config};
 
 use super::backlog::REPORT;
 use super::intake::Intake;
 use super::payload_arena::PayloadArena;
-use super::retransmit::EARLY;
-use super::retransmit::Schedule;
-use super::retransmit::Served;
-use super::retransmit::TICK;
-use super::retransmit::{self};
-use super::syncs::Arrivals;
-use super::syncs::OwnSyncs;
+use super::retransmit;
+use super::retransmit::{EARLY, Schedule, Served, TICK};
+use super::syncs::{Arrivals, OwnSyncs};
 use super::unfinished::Unfinished;
 use super::window::Window;
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::MessageRun;
-use crate::Protocol;
-use crate::Query;
-use crate::RunFlow;
-use crate::Spec;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Traffic;
-use crate::Uuid;
-use crate::stack::query::StreamPosition;
-use crate::stack::query::WindowKind;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
+use crate::stack::query::{StreamPosition, WindowKind};
 use crate::wire::header::NakAckHeader;
+use crate::wire::{Flags, Header, Hints, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, Group, Interests, Message, MessageRun,
+    Protocol, Query, Replied, RunFlow, Spec, TimerKey, Trace, Traffic, Uuid,
+};
 use acks::Acks;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use announce::ANNOUNCE;
-use announce::Own;
+use announce::{ANNOUNCE, Own};
 use config::Purging;
-use early::Early;
-use early::Heard;
+use early::{Early, Heard};
 use leave_ack::LeaveAck;
-use repair::REPAIR;
-use repair::Repair;
+use repair::{REPAIR, Repair};
 use serve::Resent;
 
 /// The layer.
@@ -357,7 +328,9 @@ impl Protocol for ReliableMulticast {
                 let ahead = all.any(|(m, s)| group.is_member(*m) && s.window.is_ahead());
                 reply.send(ahead)
             }
-            Query::MergeBoundary(of, reply) => self.merged_at.get(of).copied().and_then(|value| reply.send(value)),
+            Query::MergeBoundary(of, reply) => {
+                self.merged_at.get(of).copied().and_then(|value| reply.send(value))
+            }
             Query::FormerMembers(reply) => reply.send(self.heard.former().collect()),
             Query::MulticastsWait(reply) => reply.send(self.repair.is_shut()),
             Query::Unsent(reply) => self.unsent(group).and_then(|value| reply.send(value)),

@@ -1,23 +1,12 @@
 //! Arriving multicasts: into the sender's window, and up in order. Both a lone message and a whole
 //! batch take this path.
 
-use crate::AckEvent;
-use crate::MembershipEvent;
 use super::super::syncs;
 use super::super::window::Taken;
-use super::Phase;
-use super::ReliableMulticast;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Message;
-use crate::Trace;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
+use super::{Phase, ReliableMulticast};
 use crate::wire::header::NakAckHeader;
+use crate::wire::{Flags, Header, ProtId};
+use crate::{AckEvent, AppEvent, Batch, Cx, Dir, DropReason, MembershipEvent, Message, Trace};
 
 /// What our header of a message says, if it has one.
 pub(super) fn header(m: &Message, id: ProtId) -> Option<&NakAckHeader> {

@@ -1,12 +1,8 @@
 //! Rows of multicasts, where nothing is to be seen but their numbers: the next ones of a sender of which
 //! nothing is missing. Everything else takes the path of single messages.
 
-use super::Phase;
-use super::ReliableMulticast;
-use crate::Cx;
-use crate::MessageRun;
-use crate::RunFlow;
-use crate::Trace;
+use super::{Phase, ReliableMulticast};
+use crate::{Cx, MessageRun, RunFlow, Trace};
 
 impl ReliableMulticast {
     /// Gives a row its numbers and keeps it.

@@ -4,24 +4,13 @@
 //! whoever else misses it is helped too, and the same request of others within a few milliseconds
 //! is answered with it. Who asks again did not get it and is answered alone.
 
-use crate::StabilityEvent;
-use super::super::retransmit::MOST_RESENT;
-use super::super::retransmit::MOST_RESENT_BYTES;
-use super::super::retransmit::{self};
+use super::super::retransmit;
+use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::ReliableMulticast;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Duration;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
 use crate::types::capabilities;
-use crate::wire::Header;
-use crate::wire::Hints;
-use crate::wire::ProtId;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Header, Hints, ProtId};
+use crate::{Cx, Dir, DropReason, Duration, Message, StabilityEvent, Time, Uuid, wire};
 use alloc::collections::BTreeMap;
 
 /// Requests of others within this time are answered by what was just multicast.

@@ -1,15 +1,10 @@
 //! Synchronous sends among multicasts: one that is not acknowledged goes out again to those who have
 //! not.
 
-use crate::AckEvent;
 use super::ReliableMulticast;
-use crate::Cx;
-use crate::Dir;
-use crate::Message;
-use crate::Uuid;
-use crate::wire::Header;
-use crate::wire::Hints;
 use crate::wire::header::NakAckHeader;
+use crate::wire::{Header, Hints};
+use crate::{AckEvent, Cx, Dir, Message, Uuid};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {

@@ -1,35 +1,21 @@
 //! Large messages over NAKACK4: they pass a window that is smaller than they are, whole or not at
 //! all, and a slow consumer is not sent the next ones (S0-1, S0-16).
 
-use crate::MembershipEvent;
-use crate::AppEvent;
-use crate::Command;
-use crate::Consumed;
-use crate::Duration;
-use crate::Event;
-use crate::OpId;
-use crate::OpResult;
-use crate::Query;
-use crate::SendRefusal;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::frag::Frag2;
-use crate::protocols::frag::Frag2Config;
-use crate::protocols::reliable::Nakack4Config;
-use crate::protocols::reliable::ReliableMulticast;
-use crate::protocols::reliable::ReliableUnicast;
-use crate::protocols::reliable::Unicast4Config;
-use crate::protocols::rsvp::Rsvp;
-use crate::protocols::rsvp::RsvpConfig;
-use crate::stack::app;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::frag::{Frag2, Frag2Config};
+use crate::protocols::reliable::{
+    Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast4Config,
+};
+use crate::protocols::rsvp::{Rsvp, RsvpConfig};
 use crate::stack::query::WindowGauge;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
-use crate::testing::solo::view;
+use crate::testing::solo::{Solo, id, pass_time, view};
 use crate::types::attributes::ByteSize;
-use crate::wire::Body;
-use crate::wire::Message;
+use crate::types::send;
+use crate::wire::{Body, Message};
+use crate::{
+    AppEvent, Command, Consumed, Duration, Event, MembershipEvent, MessageBatch, OpId, OpResult,
+    Query, SendRefusal,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -63,7 +49,7 @@ fn group() -> Vec<Solo> {
 fn send(s: &mut Solo, op: u64, fragments: usize, try_only: bool) {
     let message = Message::multicast(Body::bytes(alloc::vec![op as u8; fragments * FRAGMENT]));
     let send =
-        app::SendRequest { op: Some(OpId(op)), message, try_only, deadline: None, sync: None };
+        send::SendRequest { op: Some(OpId(op)), message, try_only, deadline: None, sync: None };
     s.stack.submit(s.now, Command::Send(send));
 }
 
@@ -80,7 +66,7 @@ fn told(s: &mut Solo) -> Told {
     let mut all = Told::default();
     for ev in s.told() {
         match ev {
-            AppEvent::Deliver(d) => {
+            AppEvent::Deliver(MessageBatch::List(d)) => {
                 all.lengths.extend(d.messages.iter().map(|m| m.length()));
                 all.owed.extend(d.consumed());
             }

@@ -4,34 +4,18 @@
 
 mod large;
 
-use crate::MembershipEvent;
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::Consumed;
-use crate::Duration;
-use crate::Event;
-use crate::Protocol;
-use crate::Query;
-use crate::Rng;
-use crate::Time;
-use crate::Uuid;
-use crate::protocols::faults::Discard;
-use crate::protocols::faults::DiscardConfig;
-use crate::protocols::stable::Stable;
-use crate::protocols::stable::StableConfig;
-use crate::stack::query::WindowGauge;
-use crate::stack::query::WindowKind;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Hints;
-use crate::wire::{self};
+use crate::protocols::faults::{Discard, DiscardConfig};
+use crate::protocols::stable::{Stable, StableConfig};
+use crate::stack::query::{WindowGauge, WindowKind};
+use crate::testing::solo::{Solo, id, view};
+use crate::wire::{Body, Flags, Hints};
+use crate::{
+    AppEvent, Command, Consumed, Duration, Event, MembershipEvent, MessageBatch, Protocol, Query,
+    Rng, Time, Uuid, wire,
+};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -196,7 +180,7 @@ impl World {
     fn collect(&mut self) {
         for ((m, unread), me) in self.members.iter_mut().zip(&mut self.unread).zip(MEMBERS) {
             for ev in m.told() {
-                let AppEvent::Deliver(d) = ev else { continue };
+                let AppEvent::Deliver(MessageBatch::List(d)) = ev else { continue };
                 unread.extend(d.consumed());
                 let from = MEMBERS.into_iter().find(|x| id(*x) == d.from).expect("a member");
                 let list = self.got.entry((me, from, d.multicast)).or_default();
@@ -209,8 +193,7 @@ impl World {
     }
 
     fn windows(&self, i: usize) -> BTreeMap<Uuid, WindowGauge> {
-        let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop()
-        else {
+        let Some(all) = self.members[i].stack.ask_all(|reply| Query::Windows(reply)).pop() else {
             panic!("reliable multicast answers last");
         };
         all.into_iter().map(|w| (w.peer, w)).collect()

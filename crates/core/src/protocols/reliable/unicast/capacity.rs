@@ -2,29 +2,15 @@
 //! what the application has consumed. Messages to ourselves have no window; they are bounded by what
 //! of them is not consumed.
 
-use crate::FlowEvent;
 use super::super::backlog::Backlog;
-use super::super::intake::Capacity;
-use super::super::intake::Intake;
-use super::super::intake::in_window;
-use super::ReceiveConnection;
-use super::ReliableUnicast;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Duration;
-use crate::Event;
-use crate::Flow;
-use crate::Group;
-use crate::Message;
-use crate::Pool;
-use crate::Query;
-use crate::SendRefusal;
-use crate::Uuid;
-use crate::View;
-use crate::stack::query::Outstanding;
-use crate::stack::query::SendCapacity;
+use super::super::intake::{Capacity, Intake, in_window};
+use super::{ReceiveConnection, ReliableUnicast};
+use crate::stack::query::{Outstanding, SendCapacity};
 use crate::types::capabilities;
+use crate::{
+    Batch, Consumed, Cx, Duration, Event, Flow, FlowEvent, Group, Message, Pool, Query,
+    SendRefusal, Uuid, View,
+};
 use alloc::vec::Vec;
 
 /// What bounds all connections of one member.
@@ -51,7 +37,8 @@ impl Bounds {
     }
 
     pub(super) fn start(&mut self, cx: &Cx<'_>) {
-        self.counts_consumption = cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
+        self.counts_consumption =
+            cx.ask_above(|reply| Query::Credits(Pool::Unicast, reply)).is_none();
     }
 
     /// The account of messages of `src`. Those of strangers wait below the application, within a

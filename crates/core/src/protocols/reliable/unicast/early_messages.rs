@@ -1,8 +1,6 @@
 //! Messages of connections whose beginning has not arrived: they wait until it does.
 
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
+use crate::{Message, Time, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;

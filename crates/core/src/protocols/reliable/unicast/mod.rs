@@ -18,48 +18,21 @@ mod probe;
 mod receive;
 mod send;
 
-pub use config::Unicast3Config;
-pub use config::Unicast4Config;
-pub use config::UnicastSettings;
+pub use config::{Unicast3Config, Unicast4Config, UnicastSettings};
 
-use crate::AckEvent;
-use crate::MembershipEvent;
 use super::backlog::REPORT;
 use super::payload_arena::PayloadArena;
-use super::retransmit::EARLY;
-use super::retransmit::Schedule;
-use super::retransmit::Served;
-use super::retransmit::TICK;
-use super::retransmit::{self};
-use crate::Replied;
-use crate::Batch;
-use crate::Consumed;
-use crate::Cx;
-use crate::Dir;
-use crate::Duration;
-use crate::Event;
-use crate::Facility;
-use crate::Flow;
-use crate::Group;
-use crate::Interests;
-use crate::Message;
-use crate::Protocol;
-use crate::Query;
-use crate::Spec;
-use crate::Time;
-use crate::TimerKey;
-use crate::Traffic;
-use crate::Uuid;
-use crate::View;
-use crate::stack::query::StreamPosition;
-use crate::stack::query::WindowKind;
+use super::retransmit;
+use super::retransmit::{EARLY, Schedule, Served, TICK};
+use crate::stack::query::{StreamPosition, WindowKind};
 use crate::types::batch::Marks;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::UnicastHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Flags, Header, ProtId};
+use crate::{
+    AckEvent, Batch, Consumed, Cx, Dir, Duration, Event, Facility, Flow, Group, Interests,
+    MembershipEvent, Message, Protocol, Query, Replied, Spec, Time, TimerKey, Traffic, Uuid, View,
+    wire,
+};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -323,7 +296,9 @@ impl Protocol for ReliableUnicast {
                 self.bound_by(v, cx);
                 self.repeat_unfinished(v, cx);
             }
-            (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => self.ask_to_confirm(*peer, cx),
+            (Dir::Down, Event::Ack(AckEvent::Confirm(Some(peer)))) => {
+                self.ask_to_confirm(*peer, cx)
+            }
             (Dir::Down, other) => self.hear_of_bounds(other, cx),
             (Dir::Up, _) => {}
         }
@@ -359,8 +334,12 @@ impl Protocol for ReliableUnicast {
                 reply.send(self.receives.get(of)?.conn_id != *conn_id)
             }
             Query::Unsent(reply) => self.unsent().and_then(|value| reply.send(value)),
-            Query::Queued(filter, reply) => filter.answer(reply, self.bounds.as_ref()?.queued(filter.dest?)),
-            Query::Unconfirmed(reply) => self.unconfirmed(group).and_then(|value| reply.send(value)),
+            Query::Queued(filter, reply) => {
+                filter.answer(reply, self.bounds.as_ref()?.queued(filter.dest?))
+            }
+            Query::Unconfirmed(reply) => {
+                self.unconfirmed(group).and_then(|value| reply.send(value))
+            }
             Query::Windows(reply) => {
                 let sends = self.sends.iter();
                 let sends = sends.map(|(m, c)| c.window.gauge(*m, WindowKind::UnicastSend));

@@ -7,7 +7,7 @@
 use crate::Message;
 use crate::wire::Body;
 
-/// The payload of an XMIT_REQ that asks for nothing (docs/wire-extensions.md).
+/// The payload of an XMIT_REQ that asks for nothing (docs/reference/wire-extensions.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Probe {
     pub(super) conn_id: i16,

@@ -1,35 +1,18 @@
 //! The receiving half of a connection: into the window and up in order, acknowledged when enough
 //! came or the round is over, asked for when missing.
 
-use crate::AckEvent;
 use super::super::intake::Intake;
-use super::super::retransmit;
-use super::super::syncs::Arrivals;
-use super::super::syncs::Mark;
-use super::super::syncs::{self};
-use super::super::window::Limits;
-use super::super::window::Taken;
-use super::super::window::Window;
-use super::ReliableUnicast;
-use super::Standing;
+use super::super::syncs::{Arrivals, Mark};
+use super::super::window::{Limits, Taken, Window};
+use super::super::{retransmit, syncs};
 use super::early_messages::Offered;
-use super::header;
 use super::probe::Probe;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Duration;
-use crate::Message;
-use crate::Query;
-use crate::Time;
-use crate::Uuid;
+use super::{ReliableUnicast, Standing, header};
 use crate::protocols::gms::holding_cost;
 use crate::stack::query::WindowKind;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
 use crate::wire::header::UnicastHeader;
+use crate::wire::{Flags, Header, ProtId};
+use crate::{AckEvent, Batch, Cx, Dir, DropReason, Duration, Message, Query, Time, Uuid};
 use alloc::vec::Vec;
 
 /// What one peer sends us.

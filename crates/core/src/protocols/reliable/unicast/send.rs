@@ -2,34 +2,18 @@
 //! the last one sent again when its acknowledgement is overdue, so that the receiver sees what it
 //! misses (JGroups waits until nothing moved for a round, and one more if something did).
 
-use crate::AckEvent;
 use super::super::intake::is_control;
-use super::super::retransmit::MOST_RESENT;
-use super::super::retransmit::MOST_RESENT_BYTES;
+use super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::syncs::OwnSyncs;
 use super::super::unfinished::Unfinished;
 use super::super::window::Window;
-use super::PROBE;
-use super::ReliableUnicast;
-use super::Standing;
 use super::probe::Probe;
-use crate::Cx;
-use crate::Dir;
-use crate::DropReason;
-use crate::Duration;
-use crate::Group;
-use crate::Message;
-use crate::Time;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
+use super::{PROBE, ReliableUnicast, Standing};
 use crate::stack::query::Outstanding;
 use crate::types::capabilities;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::SeqnoList;
 use crate::wire::header::UnicastHeader;
+use crate::wire::{Flags, Header, ProtId, SeqnoList};
+use crate::{AckEvent, Cx, Dir, DropReason, Duration, Group, Message, Time, Trace, Uuid, View};
 use alloc::vec::Vec;
 
 /// When a receiver is told the last number, counted from the last message, unless it has acknowledged that.

@@ -8,27 +8,14 @@
 //! again when it is asked for.
 
 use super::gaps::Gaps;
-use super::kept::Kept;
-use super::kept::Pattern;
-use super::multicast::repair::Cut;
-use super::multicast::repair::Holding;
-use super::multicast::repair::Ranges;
+use super::kept::{Kept, Pattern};
+use super::multicast::repair::{Cut, Holding, Ranges};
 use super::payload_arena::PayloadArena;
-use super::slots::Slot;
-use super::slots::Slots;
-use crate::DropReason;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use crate::stack::query::WindowGauge;
-use crate::stack::query::WindowKind;
-use crate::types::message_run::MessageRun;
-use crate::types::message_run::Order;
-use crate::types::message_run::message_of;
-use crate::wire::Flags;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
-use crate::wire::{self};
+use super::slots::{Slot, Slots};
+use crate::stack::query::{WindowGauge, WindowKind};
+use crate::types::message_run::{MessageRun, Order, message_of};
+use crate::wire::{Flags, ProtId, SeqnoPair};
+use crate::{DropReason, Message, Time, Uuid, wire};
 use alloc::vec::Vec;
 
 /// How far ahead of what is delivered a number may be.

@@ -2,10 +2,8 @@
 
 use super::*;
 use crate::Rng;
-use crate::wire::Body;
-use crate::wire::Message as Wire;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::wire::{Body, Message as Wire};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

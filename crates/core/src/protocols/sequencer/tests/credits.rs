@@ -1,15 +1,10 @@
 //! Flow control end to end: what waits is bounded, and who is slow slows the senders down.
 
-use crate::Pool;
-use crate::SendRefusal;
-use crate::Uuid;
-use crate::View;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
 use crate::testing::cluster::Cluster;
 use crate::types::attributes::ByteSize;
-use crate::wire::Body;
-use crate::wire::Message;
+use crate::wire::{Body, Message};
+use crate::{Pool, SendRefusal, Uuid, View};
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -1,8 +1,7 @@
 //! With members of JGroups, which drop what is forwarded to them too early.
 
 use super::*;
-use crate::testing::solo::id;
-use crate::testing::solo::view as foreign_view;
+use crate::testing::solo::{id, view as foreign_view};
 use core::time::Duration;
 
 /// Number `n` of member 2 comes back from member 1 of JGroups.

@@ -7,10 +7,8 @@ mod order;
 
 use super::*;
 use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::wire::Body;
-use crate::wire::Message as Wire;
+use crate::testing::solo::{Solo, exchange};
+use crate::wire::{Body, Message as Wire};
 use alloc::boxed::Box;
 use alloc::string::String;
 

@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::OpId;
-use crate::wire::Encode;
-use crate::wire::Hints;
+use crate::wire::{Encode, Hints};
 
 #[test]
 fn everybody_delivers_in_the_order_of_the_sequencer() {

@@ -4,23 +4,14 @@ mod reference;
 
 mod pressure;
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
-use crate::Digest;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
-use crate::testing::solo::view;
+use crate::testing::solo::{Solo, exchange, id, pass_time, view};
 use crate::types::suspensions::Suspension;
-use crate::wire::Body;
-use crate::wire::SeqnoPair;
-use crate::wire::{self};
+use crate::wire::{Body, SeqnoPair};
+use crate::{Digest, MembershipEvent, StabilityEvent, wire};
 use alloc::boxed::Box;
 
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 
 fn member_of(me: u64, v: &Arc<View>, config: &StableConfig) -> Solo {
     let reliable = Nakack2Config { use_mcast_xmit: false, ..Nakack2Config::default() };
@@ -204,7 +195,10 @@ fn a_new_view_begins_a_new_round() {
 fn while_suspended_nobody_reports_or_votes_and_it_ends_by_itself() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(10),
+    )));
     a.send(payload(10), None);
     a.arrive(2, vote(&v, &[(1, 0, 1), (2, 0, 0)]));
     assert_eq!(gauge(&a, "num_votes"), 0);
@@ -233,7 +227,10 @@ fn resuming_starts_from_scratch() {
     let v = view(1, &[1, 2]);
     let mut a = member_of(1, &v, &volume(10));
     a.send(payload(10), None);
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(10),
+    )));
     a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     assert_eq!(gauge(&a, "num_votes"), 0);
     a.send(payload(10), None);

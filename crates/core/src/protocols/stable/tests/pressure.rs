@@ -1,21 +1,14 @@
 //! Stability that is lost stops the senders instead of filling memory (BEHAVIOURS B01).
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
-use crate::SendRefusal;
-use crate::protocols::flow::MfcConfig;
-use crate::protocols::flow::UfcConfig;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
-use crate::protocols::reliable::ReliableUnicast;
-use crate::protocols::reliable::Unicast3Config;
+use crate::protocols::flow::{MfcConfig, UfcConfig};
+use crate::protocols::reliable::{
+    Nakack2Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
+};
 use crate::protocols::stable::*;
-use crate::stack::query::WindowGauge;
-use crate::stack::query::WindowKind;
-use crate::testing::cluster::Cluster;
-use crate::testing::cluster::tagged;
+use crate::stack::query::{WindowGauge, WindowKind};
+use crate::testing::cluster::{Cluster, tagged};
 use crate::wire::Body;
-use crate::wire::{self};
+use crate::{MembershipEvent, SendRefusal, StabilityEvent, wire};
 use alloc::boxed::Box;
 
 const ROUND: u64 = 20_000;
@@ -173,7 +166,10 @@ fn a_report_that_falls_into_a_suspension_is_made_after_it() {
     let mut c = trio();
     // No report of another member reminds the coordinator of its own.
     c.lose = Box::new(|_, _, m| kind(m).is_some());
-    c.members[0].event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(60))));
+    c.members[0].event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(60),
+    )));
     for _ in 0..200 {
         c.cast(0, 1000, 1);
     }

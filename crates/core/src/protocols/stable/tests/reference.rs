@@ -1,25 +1,13 @@
 //! Reports and results that refer to the view: what they build on, and what loss does to them.
 
-use crate::MembershipEvent;
-use crate::Rng;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
 use crate::protocols::stable::*;
 use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::pass_time;
+use crate::testing::solo::{Solo, exchange, pass_time};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::Changes;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::Object;
-use crate::wire::SeqnoList;
-use crate::wire::SeqnoPair;
-use crate::wire::StablePayload;
 use crate::wire::header::NakAckHeader;
-use crate::wire::{self};
+use crate::wire::{Body, Changes, Decode, Encode, Object, SeqnoList, SeqnoPair, StablePayload};
+use crate::{MembershipEvent, Rng, wire};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use core::cell::Cell;

@@ -2,38 +2,18 @@
 
 mod stream;
 
-use crate::MembershipEvent;
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::OpId;
-use crate::Protocol;
-use crate::View;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::frag::Frag2;
-use crate::protocols::frag::Frag2Config;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
-use crate::stack::app::AnswerState;
-use crate::stack::app::FetchState;
-use crate::stack::app::FetchedState;
-use crate::stack::app::StateAnswer;
-use crate::stack::app::StateFailure;
-use crate::stack::app::StateOutcome;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::frag::{Frag2, Frag2Config};
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use crate::stack::app::{
+    AnswerState, FetchState, FetchedState, StateAnswer, StateFailure, StateOutcome,
+};
 use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
-use crate::testing::solo::view;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
-use crate::wire::header::FragHeader;
-use crate::wire::header::NakAckHeader;
-use crate::wire::header::StateTransferHeader;
-use crate::wire::header::StateTransferKind;
+use crate::testing::solo::{Solo, id, view};
+use crate::wire::header::{FragHeader, NakAckHeader, StateTransferHeader, StateTransferKind};
+use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
+use crate::{AppEvent, Command, MembershipEvent, MessageBatch, OpId, Protocol, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -163,7 +143,7 @@ fn what_the_state_contains_is_left_out_and_what_follows_is_not() {
                 assert_eq!(f.provider, id(2));
                 seen.push(f.state.expect("a state"));
             }
-            AppEvent::Deliver(d) => {
+            AppEvent::Deliver(MessageBatch::List(d)) => {
                 seen.extend(d.messages.iter().filter_map(|m| m.body.as_bytes().cloned()));
             }
             _ => {}

@@ -1,37 +1,18 @@
 //! States in parts: what travels, and who waits for whom.
 
-use crate::MembershipEvent;
-use crate::AppEvent;
-use crate::Command;
-use crate::Message;
-use crate::OpId;
-use crate::OpResult;
-use crate::Protocol;
-use crate::View;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::reliable::Nakack2Config;
-use crate::protocols::reliable::ReliableMulticast;
-use crate::protocols::state::room::RoomPayload;
-use crate::protocols::state::room::Wish;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::protocols::reliable::{Nakack2Config, ReliableMulticast};
+use crate::protocols::state::room::{RoomPayload, Wish};
 use crate::protocols::state::*;
-use crate::stack::app::AnswerState;
-use crate::stack::app::FetchState;
-use crate::stack::app::StateAnswer;
-use crate::stack::app::StateFailure;
-use crate::stack::app::StateOutcome;
-use crate::stack::app::TakeState;
-use crate::stack::app::Taken;
+use crate::stack::app::{
+    AnswerState, FetchState, StateAnswer, StateFailure, StateOutcome, TakeState, Taken,
+};
 use crate::testing::cluster::tagged;
-use crate::testing::solo::Solo;
-use crate::testing::solo::id;
+use crate::testing::solo::{Solo, id};
 use crate::types::attributes::ByteSize;
-use crate::wire::Body;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
 use crate::wire::header::StreamingHeader;
+use crate::wire::{Body, Flags, Header, ProtId, SeqnoPair};
+use crate::{AppEvent, Command, MembershipEvent, Message, OpId, OpResult, Protocol, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec;

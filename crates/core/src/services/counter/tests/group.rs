@@ -1,7 +1,7 @@
 //! Members with COUNTER on a network without delay, with everything lost that a test names.
 
-use crate::MembershipEvent;
 use super::*;
+use crate::{MembershipEvent, OpId, ServiceRequest};
 
 pub(super) type Loss = Box<dyn FnMut(Uuid, Uuid, &Message) -> bool>;
 
@@ -63,9 +63,9 @@ impl Group {
         self.last_op += 1;
         let op = OpId(self.last_op);
         let timeout = Some(5 * SECOND);
-        let call = CounterCall { op, name: "c".into(), initial: 0, action, timeout };
+        let call = CounterCall { name: "c".into(), initial: 0, action }.command(op, timeout);
         let now = self.members[i].now;
-        self.members[i].stack.submit(now, Command::Counter(call));
+        self.members[i].stack.submit(now, call);
         self.step();
         op
     }
@@ -95,8 +95,9 @@ impl Group {
     pub(super) fn drain(&mut self) {
         for (member, results) in self.members.iter_mut().zip(&mut self.results) {
             for ev in member.told() {
-                if let AppEvent::Resolved { op, result: OpResult::Counted(result) } = ev {
-                    results.push((op, result));
+                if let AppEvent::Resolved { op, result } = ev {
+                    let result = result.output::<CounterCall>();
+                    results.push((op, result.unwrap_or_else(|why| Err(why.into()))));
                 }
             }
         }

@@ -2,38 +2,17 @@
 
 mod group;
 
-use super::payload::Copy;
-use super::payload::OwnPayload;
-use super::payload::Step;
-use super::table::Change;
-use super::table::State;
-use super::table::Table;
+use super::payload::{Copy, OwnPayload, Step};
+use super::table::{Change, State, Table};
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::GroupChange;
-use crate::OpResult;
-use crate::PrimaryClaim;
-use crate::Time;
-use crate::View;
-use crate::ViewId;
-use crate::protocols::admission::Admission;
-use crate::protocols::admission::AdmissionConfig;
-use crate::protocols::primary::Minority;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
+use crate::protocols::admission::{Admission, AdmissionConfig};
+use crate::testing::solo::{Solo, exchange, id, pass_time};
 use crate::types::capabilities;
-use crate::wire::Body;
-use crate::wire::CounterAsk;
-use crate::wire::CounterOwner;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::Message;
-use crate::wire::NamedCounter;
-use crate::wire::{self};
+use crate::types::group::Minority;
+use crate::wire::{
+    Body, CounterOperation, CounterOwner, Encode, Flags, Header, Message, NamedCounter,
+};
+use crate::{AppEvent, Command, GroupChange, OpId, PrimaryClaim, Time, View, ViewId, wire};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use group::Group;
@@ -60,15 +39,12 @@ fn members_count_together() {
 #[test]
 fn a_counter_begins_with_what_whoever_is_first_says() {
     let mut g = Group::new(2);
-    let call = |op, initial| CounterCall {
-        op: OpId(op),
-        name: "c".into(),
-        initial,
-        action: CounterAction::Get,
-        timeout: None,
+    let call = |op, initial| {
+        CounterCall { name: "c".into(), initial, action: CounterAction::Get }
+            .command(OpId(op), None)
     };
     for (op, i, initial) in [(100, 1, 40), (101, 0, 7)] {
-        g.members[i].stack.submit(Time::ZERO, Command::Counter(call(op, initial)));
+        g.members[i].stack.submit(Time::ZERO, call(op, initial));
         g.step();
         assert_eq!(g.value(i, OpId(op)), Some(40));
     }
@@ -136,7 +112,7 @@ fn what_came_twice_is_answered_twice_and_done_once() {
     let ask = |ask| CounterPayload::Ask { owner: owner.clone(), name: "c".into(), ask };
     g.ask(0, CounterAction::Set(3));
     for _ in 0..3 {
-        let m = payload::message(g.id(0), ask(CounterAsk::AddAndGet(1)).to_bytes());
+        let m = payload::message(g.id(0), ask(CounterOperation::AddAndGet(1)).to_bytes());
         let mut m = m;
         m.src = Some(g.id(1).into());
         g.members[0].arrive(0, m);
@@ -164,7 +140,7 @@ fn a_late_copy_of_a_request_that_found_no_counter_is_carried_out_once_at_most() 
     say(&mut g, a, 1, &CounterPayload::Failed { owner: owner.clone(), error });
     let other = g.add(2);
     // The second one comes when C has made it, and before C has added to it.
-    let ask = CounterAsk::AddAndGet(1);
+    let ask = CounterOperation::AddAndGet(1);
     say(&mut g, b, 0, &CounterPayload::Ask { owner, name: "c".into(), ask });
     g.heal();
     g.run(3 * SECOND);
@@ -256,8 +232,8 @@ fn a_name_may_be_so_long_and_no_longer() {
     for (op, length, fits) in [(1, MAX_NAME, true), (2, MAX_NAME + 1, false)] {
         let name = "n".repeat(length);
         let action = CounterAction::Get;
-        let call = CounterCall { op: OpId(op), name, initial: 0, action, timeout: None };
-        g.members[0].stack.submit(Time::ZERO, Command::Counter(call));
+        let call = CounterCall { name, initial: 0, action }.command(OpId(op), None);
+        g.members[0].stack.submit(Time::ZERO, call);
         g.step();
         assert_eq!(g.result(0, OpId(op)).expect("it has ended").is_ok(), fits);
     }
@@ -353,14 +329,14 @@ fn from_java(g: &mut Group, i: usize, payload: &CounterPayload) {
 fn a_backup_of_jgroups_says_that_it_has_a_change_by_reconciling() {
     let (mut g, a) = mixed(false);
     assert!(matches!(told(&mut g, a)[..], [CounterPayload::Reconcile(_)]), "what do you have?");
-    from_java(&mut g, a, &CounterPayload::Newer(Vec::new()));
+    from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     let ready = told(&mut g, a);
     assert!(ready.contains(&CounterPayload::ResendPending), "{ready:?}");
-    from_java(&mut g, a, &CounterPayload::Newer(Vec::new()));
+    from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
-    let call = CounterCall { op, name: "c".into(), initial: 4, action, timeout: None };
-    g.members[a].stack.submit(Time::ZERO, Command::Counter(call));
+    let call = CounterCall { name: "c".into(), initial: 4, action }.command(op, None);
+    g.members[a].stack.submit(Time::ZERO, call);
     // The counter is made and then changed, each when the backup has what came before.
     for value in [4, 5] {
         let said = told(&mut g, a);
@@ -370,7 +346,7 @@ fn a_backup_of_jgroups_says_that_it_has_a_change_by_reconciling() {
         assert_eq!(said, [CounterPayload::Update(c), all]);
         g.drain();
         assert_eq!(g.result(a, op), None);
-        from_java(&mut g, a, &CounterPayload::Newer(Vec::new()));
+        from_java(&mut g, a, &CounterPayload::ReconcileResponse(Vec::new()));
     }
     g.drain();
     assert_eq!(g.value(a, op), Some(5));
@@ -381,8 +357,8 @@ fn a_backup_of_jgroups_that_says_nothing_is_gone_on_without() {
     let (mut g, a) = mixed(false);
     let op = OpId(50);
     let action = CounterAction::AddAndGet(1);
-    let call = CounterCall { op, name: "c".into(), initial: 0, action, timeout: None };
-    g.members[a].stack.submit(Time::ZERO, Command::Counter(call));
+    let call = CounterCall { name: "c".into(), initial: 0, action }.command(op, None);
+    g.members[a].stack.submit(Time::ZERO, call);
     g.run(9 * SECOND);
     assert_eq!(g.result(a, op), None);
     g.run(14 * SECOND);
@@ -395,10 +371,10 @@ fn a_coordinator_of_jgroups_is_not_asked_twice_to_change_something() {
     let (mut g, a) = mixed(true);
     let call = |op, action| {
         let timeout = Some(60 * SECOND);
-        CounterCall { op: OpId(op), name: "c".into(), initial: 0, action, timeout }
+        CounterCall { name: "c".into(), initial: 0, action }.command(OpId(op), timeout)
     };
-    g.members[a].stack.submit(Time::ZERO, Command::Counter(call(50, CounterAction::Get)));
-    g.members[a].stack.submit(Time::ZERO, Command::Counter(call(51, CounterAction::Set(3))));
+    g.members[a].stack.submit(Time::ZERO, call(50, CounterAction::Get));
+    g.members[a].stack.submit(Time::ZERO, call(51, CounterAction::Set(3)));
     let asked = told(&mut g, a);
     assert_eq!(asked.len(), 2);
     from_java(&mut g, a, &CounterPayload::ResendPending);
@@ -417,14 +393,9 @@ fn a_new_coordinator_of_jgroups_is_asked_when_it_is_ready() {
     g.members.remove(0);
     g.results.remove(0);
     g.install_view(View::new(2, id(9), [id(9), ours(3)]), &[0]);
-    let call = CounterCall {
-        op: OpId(50),
-        name: "c".into(),
-        initial: 0,
-        action: CounterAction::AddAndGet(1),
-        timeout: None,
-    };
-    g.members[0].stack.submit(Time::ZERO, Command::Counter(call));
+    let call = CounterCall { name: "c".into(), initial: 0, action: CounterAction::AddAndGet(1) }
+        .command(OpId(50), None);
+    g.members[0].stack.submit(Time::ZERO, call);
     assert_eq!(told(&mut g, 0), []);
     from_java(&mut g, 0, &CounterPayload::ResendPending);
     assert!(matches!(told(&mut g, 0)[..], [CounterPayload::Ask { .. }]));
@@ -435,7 +406,7 @@ fn a_function_of_java_is_refused_in_words() {
     let (mut g, a) = mixed(false);
     g.run(25 * SECOND);
     let owner = CounterOwner { member: Some(id(9).into()), request: 1 };
-    let ask = CounterPayload::Ask { owner, name: "c".into(), ask: CounterAsk::Function };
+    let ask = CounterPayload::Ask { owner, name: "c".into(), ask: CounterOperation::Function };
     let mut bytes = ask.to_bytes().to_vec();
     bytes.extend_from_slice(&[1, 2, 3]);
     let m = Message::unicast(g.id(a), Body::bytes(bytes))
@@ -480,7 +451,7 @@ fn steps_are_read_as_they_were_written_and_no_part_of_them_is() {
     }
     let hex: std::string::String =
         steps()[4].to_bytes().iter().map(|b| std::format!("{b:02x}")).collect();
-    // As docs/wire-extensions.md shows it, with the identity of member 2.
+    // As docs/reference/wire-extensions.md shows it, with the identity of member 2.
     assert_eq!(&hex[..4], "0305");
     assert_eq!(&hex[36..], "000000000000000c0000000000000006");
 }

@@ -5,18 +5,12 @@
 //! each other the last sequence number that they used before it, and their windows start there.
 
 use super::super::ReliableMulticast;
+use super::payload;
 use super::payload::Boundary;
-use super::payload::{self};
 use super::ranges::after;
-use crate::Cx;
-use crate::DropReason;
-use crate::Group;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
 use crate::wire::SeqnoPair;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{Cx, DropReason, Group, Uuid, View, ViewId};
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The boundaries of the last synchronous merged view that this member accepted.
 ///

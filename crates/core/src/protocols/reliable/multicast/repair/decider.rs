@@ -1,23 +1,15 @@
 //! The part of the decider: it waits for the reports, fetches what it lacks, and decides when it
 //! depends on nobody any more.
 
-use crate::FlushEvent;
 use super::super::super::retransmit;
 use super::super::ReliableMulticast;
-use super::MISSES_VIEW;
-use super::PATIENCE;
-use super::Step;
 use super::decision::Heard;
-use super::decision::{self};
-use super::payload::Cut;
-use super::payload::Holding;
-use super::payload::Report;
-use crate::Cx;
-use crate::Dir;
-use crate::Uuid;
+use super::payload::{Cut, Holding, Report};
+use super::{MISSES_VIEW, PATIENCE, Step, decision};
 use crate::types::capabilities;
 use crate::wire::Header;
 use crate::wire::header::NakAckHeader;
+use crate::{Cx, Dir, FlushEvent, Uuid};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

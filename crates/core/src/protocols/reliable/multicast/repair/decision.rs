@@ -1,9 +1,7 @@
 //! From what the survivors hold to what all of them deliver.
 
 use super::super::Window;
-use super::payload::Cut;
-use super::payload::Holding;
-use super::payload::Report;
+use super::payload::{Cut, Holding, Report};
 use super::ranges::after;
 use crate::Uuid;
 use alloc::collections::BTreeSet;
@@ -134,9 +132,8 @@ fn min(a: i64, b: i64) -> i64 {
 mod tests {
     use super::super::ranges::Ranges;
     use super::*;
-    use crate::Message;
-    use crate::Time;
     use crate::protocols::reliable::window::Limits;
+    use crate::{Message, Time};
 
     const S: Uuid = Uuid::new(9, 9);
 

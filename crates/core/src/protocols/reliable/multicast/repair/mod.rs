@@ -32,37 +32,22 @@ mod synchrony;
 #[cfg(test)]
 mod tests;
 
-use crate::FlushEvent;
-use super::ReliableMulticast;
-use super::Sender;
-use crate::AppEvent;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::Duration;
-use crate::Event;
-use crate::Group;
-use crate::Query;
-use crate::Time;
-use crate::TimerKey;
-use crate::Trace;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::{ReliableMulticast, Sender};
 use crate::types::capabilities;
 use crate::wire::Flags;
-use alloc::collections::BTreeMap;
-use alloc::collections::BTreeSet;
+use crate::{
+    AppEvent, Batch, Cx, Dir, Duration, FlushEvent, Group, Query, Time, TimerKey, Trace, Uuid,
+    View, ViewId,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use boundaries::Boundaries;
-pub(crate) use payload::Cut;
-pub(crate) use payload::Holding;
 use payload::Report;
+pub(crate) use payload::{Cut, Holding};
 pub(crate) use ranges::Ranges;
 use ranges::after;
-use synchrony::Gate;
-use synchrony::Synchrony;
+use synchrony::{Gate, Synchrony};
 
 /// While a view waits: reports and requests are repeated.
 pub(super) const REPAIR: TimerKey = TimerKey(5);

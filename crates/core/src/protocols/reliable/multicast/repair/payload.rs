@@ -2,26 +2,14 @@
 //! are ours and travel between tagged members only, under headers of STABLE; JGroups never sends
 //! bytes there.
 
-use super::ranges::Ranges;
-use super::ranges::after;
-use crate::Message;
-use crate::Uuid;
-use crate::ViewId;
+use super::ranges::{Ranges, after};
 use crate::protocols::reliable::window::MAX_AHEAD;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Encode;
-use crate::wire::Flags;
-use crate::wire::Header;
-use crate::wire::ProtId;
-use crate::wire::Reader;
-use crate::wire::StablePayloadKind;
-use crate::wire::Writer;
-use crate::wire::header::StableHeader;
-use crate::wire::header::StableKind;
-use crate::wire::{self};
+use crate::wire::header::{StableHeader, StableKind};
+use crate::wire::{
+    Body, Decode, DecodeErrorKind, Decoded, Encode, Flags, Header, ProtId, Reader,
+    StablePayloadKind, Writer,
+};
+use crate::{Message, Uuid, ViewId, wire};
 use alloc::vec::Vec;
 
 /// The first byte of reports and decisions, which tells them from the others under this header.

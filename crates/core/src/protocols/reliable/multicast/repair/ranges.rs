@@ -1,9 +1,6 @@
 //! Sets of sequence numbers as ranges, in ascending order.
 
-use crate::wire::DecodeErrorKind;
-use crate::wire::Decoded;
-use crate::wire::Reader;
-use crate::wire::Writer;
+use crate::wire::{DecodeErrorKind, Decoded, Reader, Writer};
 use alloc::vec::Vec;
 
 /// A set of numbers. The ranges neither touch nor overlap.

@@ -2,29 +2,15 @@
 //! is asked for, and tells those who come late.
 
 use super::super::super::payload_arena::PayloadArena;
-use super::super::super::retransmit::MOST_RESENT;
-use super::super::super::retransmit::MOST_RESENT_BYTES;
+use super::super::super::retransmit::{MOST_RESENT, MOST_RESENT_BYTES};
 use super::super::super::window::Taken;
-use super::super::ReliableMulticast;
-use super::super::receive;
-use super::super::serve;
-use super::REPEAT;
-use super::Step;
+use super::super::{ReliableMulticast, receive, serve};
 use super::decision::Heard;
-use super::decision::{self};
-use super::payload::Arrived;
-use super::payload::Commit;
-use super::payload::Cut;
-use super::payload::Holding;
-use super::payload::Report;
-use super::payload::{self};
-use crate::Batch;
-use crate::Cx;
-use crate::DropReason;
-use crate::Uuid;
-use crate::ViewId;
+use super::payload::{Arrived, Commit, Cut, Holding, Report};
+use super::{REPEAT, Step, decision, payload};
 use crate::types::capabilities;
 use crate::wire::header::NakAckHeader;
+use crate::{Batch, Cx, DropReason, Uuid, ViewId};
 use alloc::vec::Vec;
 
 impl ReliableMulticast {

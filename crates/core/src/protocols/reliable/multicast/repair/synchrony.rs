@@ -14,31 +14,13 @@
 //! says so. Nothing takes the place of a merged view: there those who have reported agree among
 //! themselves, and say that it was not all.
 
-use crate::FlushEvent;
 use super::super::ReliableMulticast;
-use super::PATIENCE;
-use super::Run;
-use super::Step;
-use super::decision;
-use super::hand_up;
-use super::payload::Commit;
-use super::payload::Cut;
-use super::payload::Own;
-use super::payload::Report;
-use super::ranges::Ranges;
-use super::ranges::after;
-use crate::Batch;
-use crate::Cx;
-use crate::Dir;
-use crate::Duration;
-use crate::Message;
-use crate::Time;
-use crate::Uuid;
-use crate::View;
-use crate::ViewId;
+use super::payload::{Commit, Cut, Own, Report};
+use super::ranges::{Ranges, after};
+use super::{PATIENCE, Run, Step, decision, hand_up};
 use crate::protocols::sequencer::void_if_relieved;
-use crate::wire::Flags;
-use crate::wire::ProtId;
+use crate::wire::{Flags, ProtId};
+use crate::{Batch, Cx, Dir, Duration, FlushEvent, Message, Time, Uuid, View, ViewId};
 use alloc::vec::Vec;
 
 /// What the survivors of a synchronous change have to agree on.

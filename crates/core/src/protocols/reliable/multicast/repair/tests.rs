@@ -1,28 +1,13 @@
 //! What travels, what hostile bytes do, and who is told what.
 
-use crate::FlushEvent;
-use crate::MembershipEvent;
-use super::payload::Arrived;
-use super::payload::Boundary;
-use super::payload::Commit;
-use super::payload::Cut;
-use super::payload::Holding;
-use super::payload::Own;
-use super::payload::Report;
+use super::payload::{Arrived, Boundary, Commit, Cut, Holding, Own, Report};
 use super::ranges::Ranges;
 use super::*;
-use crate::Message;
-use crate::Protocol;
-use crate::Query;
 use crate::protocols::reliable::Nakack2Config;
-use crate::testing::solo::Probe;
-use crate::testing::solo::Solo;
-use crate::wire::Body;
-use crate::wire::Decode;
-use crate::wire::Encode;
-use crate::wire::Header;
-use crate::wire::ProtId;
+use crate::testing::solo::{Probe, Solo};
 use crate::wire::header::NakAckHeader;
+use crate::wire::{Body, Decode, Encode, Header, ProtId};
+use crate::{Event, FlushEvent, MembershipEvent, Message, Protocol, Query};
 use alloc::boxed::Box;
 
 fn report() -> Report {
@@ -187,7 +172,10 @@ fn a_decision_without_a_survivor_says_so_to_all_who_act_on_it() {
 #[test]
 fn a_member_that_the_replacing_view_brings_back_goes_on_where_it_was() {
     let mut s = member_two();
-    s.event_down(Event::Flush(FlushEvent::Freeze { view: view(2, 1, &[1, 2, 3]), synchronous: None }));
+    s.event_down(Event::Flush(FlushEvent::Freeze {
+        view: view(2, 1, &[1, 2, 3]),
+        synchronous: None,
+    }));
     s.install(view(3, 1, &[1, 2, 3, 9]));
     let digest = s.ask(|reply| Query::DigestOf(survivor(9), reply));
     let Some(d) = digest else { panic!("the layer answers") };

@@ -1,17 +1,13 @@
 //! NAKACK4: acknowledgements empty the sender's window and make it wait (S0-1, S0-16, S0-20).
 
-use crate::FlowEvent;
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
-use crate::Command;
-use crate::Consumed;
-use crate::OpId;
-use crate::OpResult;
-use crate::SendRefusal;
 use crate::stack::query::SendCapacity;
 use crate::testing::cluster::tagged;
 use crate::types::suspensions::Suspension;
+use crate::{
+    Command, Consumed, FlowEvent, MembershipEvent, MessageBatch, OpId, OpResult, SendRefusal,
+    StabilityEvent,
+};
 
 fn config() -> Nakack4Config {
     Nakack4Config { capacity: 8, ack_threshold: 2, use_mcast_xmit: false, ..Default::default() }
@@ -64,7 +60,7 @@ fn ack(n: i64) -> wire::Message {
 /// What the application of `s` was given since the last call, and not consumed yet.
 fn taken(s: &mut Solo) -> Vec<Consumed> {
     let given = |ev| match ev {
-        AppEvent::Deliver(d) => d.consumed(),
+        AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
     s.told().into_iter().flat_map(given).collect()
@@ -266,7 +262,10 @@ fn a_message_that_must_not_wait_is_refused_with_the_reason() {
 fn a_waiting_message_can_be_taken_back() {
     let mut a = sender(10);
     a.sent();
-    a.event_down(Event::Flow(FlowEvent::Withdraw { op: OpId(9), cause: crate::Withdrawal::Expired }));
+    a.event_down(Event::Flow(FlowEvent::Withdraw {
+        op: OpId(9),
+        cause: crate::Withdrawal::Expired,
+    }));
     let told = a.told();
     let not_sent = |ev: &AppEvent| {
         matches!(ev, AppEvent::Resolved { op: OpId(9), result: OpResult::Refused(SendRefusal::NotSent { by }) }
@@ -347,7 +346,10 @@ fn a_lost_message_is_asked_of_its_sender_alone() {
 #[test]
 fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
     let mut a = sender(2);
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(10),
+    )));
     a.arrive(2, ack(2));
     a.arrive_all(2, (1..=4).map(msg));
     consume_all(&mut a);
@@ -362,8 +364,14 @@ fn nothing_is_acknowledged_or_dropped_between_a_digest_and_its_view() {
 #[test]
 fn a_view_that_all_have_does_not_end_the_suspension_of_a_merge() {
     let mut a = sender(2);
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::Merge, Duration::from_secs(10))));
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(4))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::Merge,
+        Duration::from_secs(10),
+    )));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(4),
+    )));
     a.arrive(2, ack(2));
     a.event_down(Event::Stability(StabilityEvent::ResumeStable(Suspension::View)));
     assert_eq!(windows(&a, 1).messages, 2);
@@ -374,7 +382,10 @@ fn a_view_that_all_have_does_not_end_the_suspension_of_a_merge() {
 #[test]
 fn a_suspension_that_nobody_ends_ends_by_itself() {
     let mut a = sender(9);
-    a.event_down(Event::Stability(StabilityEvent::SuspendStable(Suspension::View, Duration::from_secs(10))));
+    a.event_down(Event::Stability(StabilityEvent::SuspendStable(
+        Suspension::View,
+        Duration::from_secs(10),
+    )));
     a.arrive(2, ack(8));
     a.sent();
     a.run(Duration::from_secs(12));

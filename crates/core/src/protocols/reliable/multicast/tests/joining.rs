@@ -1,8 +1,7 @@
 //! R07, R08, R09: joining, leaving, coming back, merging: which windows exist and where they begin.
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
+use crate::{MembershipEvent, StabilityEvent};
 
 fn newcomer(me: u64) -> Solo {
     Solo::new(me, [Box::new(ReliableMulticast::new(tcp())) as Box<dyn Protocol>].into())
@@ -95,7 +94,10 @@ fn an_endpoint_that_reconnects_starts_from_one_and_everything_arrives() {
             g[0].stack.submit(now, crate::Command::Connect { cluster });
             let v = view(10 * generation + 1, &[2, 1]);
             let two = windows(&g[1], 2).delivered;
-            g[0].event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(2, two, two), (1, 0, 0)]))));
+            g[0].event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[
+                (2, two, two),
+                (1, 0, 0),
+            ]))));
             g.iter_mut().for_each(|m| m.install(v.clone()));
             g[0].event_down(Event::Membership(MembershipEvent::BecomeServer));
         }
@@ -116,12 +118,19 @@ fn a_merge_digest_moves_windows_forward_and_never_back_and_never_our_own() {
     for n in 1..=3 {
         b.arrive(1, numbered(n, text("")));
     }
-    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[(1, 2, 2), (2, 70, 70), (3, 9, 9)]))));
+    b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[
+        (1, 2, 2),
+        (2, 70, 70),
+        (3, 9, 9),
+    ]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 3).delivered), (3, 9));
     assert_eq!(windows(&b, 2).received, 1);
     b.event_down(Event::Stability(StabilityEvent::MergeDigest(pairs(&[(1, 8, 8)]))));
     assert_eq!(windows(&b, 1).delivered, 8);
-    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(pairs(&[(1, 4, 4), (2, 70, 70)]))));
+    b.event_down(Event::Stability(StabilityEvent::OverwriteDigest(pairs(&[
+        (1, 4, 4),
+        (2, 70, 70),
+    ]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 2).received), (4, 1));
 }
 
@@ -137,7 +146,11 @@ fn what_a_merge_shows_to_be_missing_is_asked_for_without_moving_the_window() {
 fn a_set_digest_creates_what_is_missing_only() {
     let mut b = member(2, &[1, 2], tcp());
     b.arrive(1, numbered(1, text("")));
-    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[(1, 0, 0), (3, 4, 4), (2, 9, 9)]))));
+    b.event_down(Event::Stability(StabilityEvent::SetDigest(pairs(&[
+        (1, 0, 0),
+        (3, 4, 4),
+        (2, 9, 9),
+    ]))));
     assert_eq!((windows(&b, 1).delivered, windows(&b, 3).delivered), (1, 4));
     assert_eq!(windows(&b, 2).delivered, 0);
 }

@@ -1,9 +1,7 @@
 //! R01, R05, S1-3, S1-4: whatever is lost is repaired, in time, and then the wire is quiet.
 
-use crate::AckEvent;
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
+use crate::{AckEvent, MembershipEvent, StabilityEvent};
 
 /// Loses the first `n` messages for which `what` holds.
 fn lose_first(

@@ -1,28 +1,13 @@
 //! Reliable multicast between small stacks: loss, order, joining, leaving, stability.
 
-use crate::MembershipEvent;
 use super::*;
-use crate::AppEvent;
-use crate::Digest;
-use crate::DropReason;
-use crate::Duration;
-use crate::Time;
 use crate::stack::query::WindowGauge;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
-use crate::testing::solo::view;
-use crate::types::attributes::Attributes;
-use crate::types::attributes::ByteSize;
-use crate::wire::Address;
-use crate::wire::Body;
-use crate::wire::ProtId;
-use crate::wire::SeqnoPair;
-use crate::wire::{self};
+use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::types::attributes::{Attributes, ByteSize};
+use crate::wire::{Address, Body, ProtId, SeqnoPair};
+use crate::{AppEvent, Digest, DropReason, Duration, MembershipEvent, Time, wire};
 use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 mod acks;

@@ -1,10 +1,8 @@
 //! R04, R12, R19: exactly once, order only among ordered messages, by every path.
 
-use crate::MembershipEvent;
-use crate::StabilityEvent;
 use super::*;
-use crate::protocols::faults::Discard;
-use crate::protocols::faults::DiscardConfig;
+use crate::protocols::faults::{Discard, DiscardConfig};
+use crate::{MembershipEvent, MessageBatch, StabilityEvent};
 
 /// All orders of `items`.
 fn orders(items: &[i64]) -> Vec<Vec<i64>> {
@@ -129,11 +127,17 @@ fn a_resent_copy_is_delivered_as_a_multicast() {
     b.arrive_all(1, [resent(1, text("1")), resent(2, oob("2"))]);
     let told = b.told();
     let all_multicast = told.iter().all(|e| match e {
-        AppEvent::Deliver(d) => d.multicast && d.messages.iter().all(|m| m.is_multicast()),
+        AppEvent::Deliver(MessageBatch::List(d)) => {
+            d.multicast && d.messages.iter().all(|m| m.is_multicast())
+        }
         _ => true,
     });
-    let count: usize =
-        told.iter().map(|e| if let AppEvent::Deliver(d) = e { d.messages.len() } else { 0 }).sum();
+    let count: usize = told
+        .iter()
+        .map(
+            |e| if let AppEvent::Deliver(MessageBatch::List(d)) = e { d.messages.len() } else { 0 },
+        )
+        .sum();
     assert!(all_multicast);
     assert_eq!(count, 2);
 }

@@ -1,7 +1,7 @@
 //! S0-21, S0-22, G1: everybody keeps what is not stable, and nothing else.
 
-use crate::StabilityEvent;
 use super::*;
+use crate::StabilityEvent;
 
 #[test]
 fn receivers_keep_delivered_messages_and_serve_them() {

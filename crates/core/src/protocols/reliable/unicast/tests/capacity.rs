@@ -1,12 +1,8 @@
 //! UNICAST4: the window to each member is bounded, and what was consumed is acknowledged (S0-1).
 
 use super::*;
-use crate::AppEvent;
-use crate::Command;
-use crate::OpId;
-use crate::OpResult;
-use crate::SendRefusal;
 use crate::stack::query::SendCapacity;
+use crate::{AppEvent, Command, MessageBatch, OpId, OpResult, SendRefusal};
 
 fn config() -> Unicast4Config {
     Unicast4Config { capacity: 4, ack_threshold: 2, ..Default::default() }
@@ -59,7 +55,7 @@ fn acks(sent: &[wire::Message]) -> Vec<i64> {
 
 fn taken(s: &mut Solo) -> Vec<Consumed> {
     let given = |ev| match ev {
-        AppEvent::Deliver(d) => d.consumed(),
+        AppEvent::Deliver(MessageBatch::List(d)) => d.consumed(),
         _ => Vec::new(),
     };
     s.told().into_iter().flat_map(given).collect()
@@ -111,10 +107,12 @@ fn a_full_window_makes_the_sender_wait_for_that_member_alone() {
     let mut a = sender(6);
     a.send(text(3, "other"), None);
     assert_eq!(seqnos(&a.sent()), [1, 2, 3, 4, 1]);
-    let room = match a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply }) {
-        Some(r) => r,
-        other => panic!("{other:?}"),
-    };
+    let room =
+        match a.ask(|reply| Query::SendCapacity { dest: Some(id(2)), oob: false, bytes: 1, reply })
+        {
+            Some(r) => r,
+            other => panic!("{other:?}"),
+        };
     assert_eq!((room.immediate, room.limited_by), (false, [id(2)].into()));
     assert_eq!(a.stack.tokens_outstanding(), 2);
     a.arrive(2, ack4(1, 1));
@@ -179,7 +177,7 @@ fn a_slow_consumer_loses_and_doubles_nothing() {
         // Longer than an idle connection lives.
         pass_time(&mut g, Duration::from_secs(25), |_, _, _| false);
         for ev in g[1].told() {
-            let AppEvent::Deliver(d) = ev else { continue };
+            let AppEvent::Deliver(MessageBatch::List(d)) = ev else { continue };
             let bytes = |m: &Message| m.body.as_bytes().cloned().unwrap_or_default();
             got.extend(d.messages.iter().map(|m| String::from_utf8_lossy(&bytes(m)).into_owned()));
             consume(&mut g[1], d.consumed());

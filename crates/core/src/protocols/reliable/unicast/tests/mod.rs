@@ -1,16 +1,10 @@
 //! Reliable unicast between small stacks.
 
 use super::*;
-use crate::DropReason;
-use crate::Trace;
-use crate::testing::solo::Solo;
-use crate::testing::solo::exchange;
-use crate::testing::solo::id;
-use crate::testing::solo::pass_time;
-use crate::testing::solo::view;
+use crate::testing::solo::{Solo, exchange, id, pass_time, view};
+use crate::{DropReason, Trace};
 use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 mod capacity;
 mod connections;

@@ -1,0 +1,300 @@
+//! Admits messages before the stack has seen them.
+//!
+//! After each turn a driver publishes, per queue, how many bytes flow control would pass at once. A
+//! message that fits is admitted on the sender's thread, and its send completes immediately. The
+//! stack cannot report a later refusal of such a message, so the windows leave no reason for one.
+//!
+//! A message that does not fit is submitted as an operation and waits for its result. Later messages
+//! of its queue wait behind it, which preserves the order of submission.
+
+use super::Node;
+use crate::protocols::reliable::LEAST_COST;
+use crate::protocols::sequencer::MOST_WAITING_BYTES;
+use crate::stack::query::SendCapacity;
+use crate::{Pool, Query, Uuid};
+use alloc::collections::BTreeMap;
+
+/// The window of a queue without flow control, in bytes per turn.
+const UNLIMITED: u64 = 8_000_000;
+
+/// Returns the most that flow control charges for a payload of `len` bytes. The minimum charge
+/// bounds the number of small messages.
+#[inline]
+#[must_use]
+pub fn send_cost(len: usize) -> u64 {
+    (len as u64).max(LEAST_COST)
+}
+
+/// Identifies messages that wait for the same credit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QueueId {
+    /// All multicasts.
+    Multicast,
+    /// The unicasts to one member.
+    Unicast(Uuid),
+    /// Messages that are exempt from flow control.
+    Free,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Window {
+    /// Bytes that can be admitted now.
+    available: u64,
+    /// Bytes that were accepted but not yet submitted to the stack.
+    queued: u64,
+    /// Sends that wait for their result. While there are any, nothing is admitted.
+    waiting: u32,
+    /// The upper bound of `available`.
+    max: u64,
+    /// Whether the stack holds messages above flow control, including those that need no credit.
+    held: bool,
+    limited_by: Option<Uuid>,
+}
+
+/// The state of one queue at the end of a turn; see [`Node::window_update`].
+#[derive(Debug)]
+pub struct WindowUpdate {
+    /// The queue.
+    pub queue: QueueId,
+    /// Its capacity; `None` if the stack has no flow control.
+    pub capacity: Option<SendCapacity>,
+    /// Whether the destination is in the view. If not, nothing is admitted, so that every sender
+    /// sees the refusal.
+    pub reachable: bool,
+    /// The most credit that the queue can have in this view, in bytes.
+    pub max: u64,
+    /// The number of waiting sends that have completed since the last update.
+    pub completed: u32,
+}
+
+/// The credit that senders may use without waiting for the stack.
+#[derive(Debug, Default)]
+pub struct SendWindows {
+    multicast: Window,
+    unicast: BTreeMap<Uuid, Window>,
+}
+
+impl SendWindows {
+    /// Takes `cost` bytes from a window. With `oversize`, a message that is larger than the window
+    /// can ever be takes all that is left.
+    ///
+    /// # Errors
+    ///
+    /// Returns the member that limits the queue, if known, when the message has to wait.
+    #[inline]
+    pub fn admit(&mut self, queue: QueueId, cost: u64, oversize: bool) -> Result<(), Option<Uuid>> {
+        if queue == QueueId::Free {
+            return Ok(());
+        }
+        let Some(w) = self.get_mut(queue) else { return Err(None) };
+        let fits = cost <= w.available || oversize && w.available > 0 && cost > w.max;
+        if w.waiting > 0 || !fits {
+            return Err(w.limited_by);
+        }
+        w.available = w.available.saturating_sub(cost);
+        w.queued += cost;
+        Ok(())
+    }
+
+    /// Records a send that waits for its result, and closes its queue until it has completed.
+    pub fn enqueue_waiting(&mut self, queue: QueueId, cost: u64) {
+        if let QueueId::Unicast(to) = queue {
+            self.unicast.entry(to).or_default();
+        }
+        if let Some(w) = self.get_mut(queue) {
+            w.waiting += 1;
+            w.queued += cost;
+        }
+    }
+
+    /// Records that messages of `cost` bytes were submitted to the stack.
+    pub fn submitted(&mut self, queue: QueueId, cost: u64) {
+        if let Some(w) = self.get_mut(queue) {
+            w.queued = w.queued.saturating_sub(cost);
+        }
+    }
+
+    /// Applies the state of a queue at the end of a turn.
+    pub fn update(&mut self, update: WindowUpdate) {
+        let WindowUpdate { queue, capacity, reachable, max, completed } = update;
+        let w = match queue {
+            QueueId::Multicast => &mut self.multicast,
+            QueueId::Unicast(to) => self.unicast.entry(to).or_default(),
+            QueueId::Free => return,
+        };
+        w.waiting = w.waiting.saturating_sub(completed);
+        w.held = capacity.as_ref().is_some_and(|c| !c.line_open);
+        if reachable {
+            w.available =
+                capacity.as_ref().map_or(UNLIMITED, |c| c.credit).saturating_sub(w.queued);
+            w.max = if capacity.is_some() { max } else { u64::MAX };
+            w.limited_by = capacity.and_then(|c| c.limited_by.first().copied());
+        } else if let (QueueId::Unicast(to), 0, 0) = (queue, w.waiting, w.queued) {
+            self.unicast.remove(&to);
+        } else {
+            w.available = 0;
+        }
+    }
+
+    /// Drops the idle windows of members that are not in `view`.
+    pub fn install(&mut self, view: &crate::View) {
+        self.unicast.retain(|to, w| view.contains(*to) || w.waiting > 0 || w.queued > 0);
+    }
+
+    /// Returns the bytes that a queue admits now, and the member that limits it.
+    #[must_use]
+    pub fn available(&self, queue: QueueId) -> (u64, Option<Uuid>) {
+        match self.get(queue) {
+            Some(w) if w.waiting > 0 => (0, w.limited_by),
+            Some(w) => (w.available, w.limited_by),
+            None => (0, None),
+        }
+    }
+
+    /// Returns whether the stack holds messages to `dest` even if they need no credit.
+    #[must_use]
+    pub fn is_held(&self, dest: Option<Uuid>) -> bool {
+        self.get(dest.map_or(QueueId::Multicast, QueueId::Unicast)).is_some_and(|w| w.held)
+    }
+
+    fn get(&self, queue: QueueId) -> Option<&Window> {
+        match queue {
+            QueueId::Multicast => Some(&self.multicast),
+            QueueId::Unicast(to) => self.unicast.get(&to),
+            QueueId::Free => None,
+        }
+    }
+
+    #[inline]
+    fn get_mut(&mut self, queue: QueueId) -> Option<&mut Window> {
+        match queue {
+            QueueId::Multicast => Some(&mut self.multicast),
+            QueueId::Unicast(to) => self.unicast.get_mut(&to),
+            QueueId::Free => None,
+        }
+    }
+}
+
+impl Node {
+    /// Returns the state of the queue to `dest` (`None`: multicasts). `max` is the value of
+    /// [`Node::most_room`], which changes only with the view.
+    #[must_use]
+    pub fn window_update(&self, dest: Option<Uuid>, max: u64, completed: u32) -> WindowUpdate {
+        let group = self.stack().group();
+        WindowUpdate {
+            queue: dest.map_or(QueueId::Multicast, QueueId::Unicast),
+            capacity: self.room(dest),
+            reachable: dest.map_or(group.view.is_some(), |to| group.is_member(to)),
+            max,
+            completed,
+        }
+    }
+
+    /// The room of the line to `dest` (`None`: to all): messages that cost its `credit` together may be
+    /// submitted without a call. `None`: nothing limits it.
+    #[must_use]
+    pub fn room(&self, dest: Option<Uuid>) -> Option<SendCapacity> {
+        let stack = self.stack();
+        let mut room = stack.ask(|reply| Query::SendCapacity { dest, oob: false, bytes: 0, reply });
+        if stack.ask(|reply| Query::WaitsAbove(dest, reply)).is_some() {
+            return Some(SendCapacity { credit: 0, line_open: false, ..room.unwrap_or_default() });
+        }
+        if let (None, Some(room)) = (dest, &mut room)
+            && self.way_of_ordered().is_some()
+        {
+            // SEQUENCER has room for more than flow control below it may ever take at once.
+            room.credit = room.credit.min(self.most_room(None));
+        }
+        room
+    }
+
+    /// The most credit that [`Node::room`] can show for this line in this view.
+    #[must_use]
+    pub fn most_room(&self, dest: Option<Uuid>) -> u64 {
+        let most = |to: Option<Uuid>| {
+            let pool = if to.is_some() { Pool::Unicast } else { Pool::Multicast };
+            let accounts = self.stack().ask(|reply| Query::Credits(pool, reply))?;
+            accounts.iter().filter(|a| to.is_none_or(|to| a.peer == to)).map(|a| a.max).min()
+        };
+        match self.way_of_ordered().filter(|_| dest.is_none()) {
+            Some(next) => most(next).map_or(u64::MAX, unwrapped).min(MOST_WAITING_BYTES),
+            None => most(dest).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// In total order, where a multicast goes first: to the sequencer, or from there to all.
+    fn way_of_ordered(&self) -> Option<Option<Uuid>> {
+        let sequencer = self.stack().ask(|reply| Query::Sequencer(reply))?;
+        Some(sequencer.filter(|s| *s != self.stack().local()))
+    }
+}
+
+/// Wrapped for total order, a small message costs up to half as much again.
+fn unwrapped(credit: u64) -> u64 {
+    credit / 3 * 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: QueueId = QueueId::Multicast;
+
+    fn update(queue: QueueId, credit: u64, completed: u32) -> WindowUpdate {
+        let capacity = Some(SendCapacity { line_open: true, credit, ..SendCapacity::default() });
+        WindowUpdate { queue, capacity, reachable: true, max: 1000, completed }
+    }
+
+    #[test]
+    fn admits_up_to_the_published_credit() {
+        let mut windows = SendWindows::default();
+        assert!(windows.admit(ALL, 1, false).is_err(), "nothing is published yet");
+        windows.update(update(ALL, 1000, 0));
+        assert!(windows.admit(ALL, 600, false).is_ok());
+        assert!(windows.admit(ALL, 400, false).is_ok());
+        assert!(windows.admit(ALL, 1, false).is_err());
+    }
+
+    #[test]
+    fn queued_bytes_are_not_published_again() {
+        let mut windows = SendWindows::default();
+        windows.update(update(ALL, 1000, 0));
+        assert!(windows.admit(ALL, 600, false).is_ok());
+        windows.update(update(ALL, 1000, 0));
+        assert_eq!(windows.available(ALL).0, 400);
+        windows.submitted(ALL, 600);
+        windows.update(update(ALL, 400, 0));
+        assert_eq!(windows.available(ALL).0, 400);
+    }
+
+    #[test]
+    fn no_message_overtakes_a_waiting_send() {
+        let mut windows = SendWindows::default();
+        windows.update(update(ALL, 1000, 0));
+        windows.enqueue_waiting(ALL, 2000);
+        assert!(windows.admit(ALL, 1, false).is_err());
+        windows.submitted(ALL, 2000);
+        windows.update(update(ALL, 1000, 1));
+        assert!(windows.admit(ALL, 1, false).is_ok());
+    }
+
+    #[test]
+    fn queue_to_a_non_member_admits_nothing_and_is_dropped() {
+        let mut windows = SendWindows::default();
+        let queue = QueueId::Unicast(Uuid::new(1, 1));
+        windows.enqueue_waiting(queue, 128);
+        windows.submitted(queue, 128);
+        windows.update(WindowUpdate { reachable: false, capacity: None, ..update(queue, 0, 1) });
+        assert!(windows.admit(queue, 128, false).is_err());
+        assert!(windows.unicast.is_empty());
+    }
+
+    #[test]
+    fn oversize_message_takes_the_whole_window() {
+        let mut windows = SendWindows::default();
+        windows.update(update(ALL, 500, 0));
+        assert!(windows.admit(ALL, 900, true).is_err(), "it would fit a full window");
+        assert!(windows.admit(ALL, 5000, true).is_ok());
+        assert!(windows.admit(ALL, 1, true).is_err());
+    }
+}

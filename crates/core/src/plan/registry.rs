@@ -1,0 +1,180 @@
+//! The protocols that a stack file can name.
+
+use super::{PlanProblem, ProtocolConfig, ProtocolFactory, StackPlan, checks};
+use crate::Protocol;
+use crate::protocols::barrier::{Barrier, BarrierConfig};
+use crate::protocols::discovery::{
+    Discovery, LocalPingConfig, MpingConfig, PingConfig, TcpPingConfig,
+};
+use crate::protocols::failure::{
+    FdAll3, FdAll3Config, FdSock2, FdSock2Config, VerifySuspect2, VerifySuspect2Config,
+    VerifySuspectConfig,
+};
+use crate::protocols::faults::{
+    Delay, DelayConfig, Discard, DiscardConfig, Drop, DropConfig, Dupl, DuplConfig, Shuffle,
+    ShuffleConfig,
+};
+use crate::protocols::flow::{FlowControl, MfcConfig, UfcConfig};
+use crate::protocols::frag::{Frag2, Frag2Config};
+use crate::protocols::gms::{Gms, GmsConfig};
+use crate::protocols::merge3::{Merge3, Merge3Config};
+use crate::protocols::primary::{Primary, PrimaryConfig};
+use crate::protocols::reliable::{
+    Nakack2Config, Nakack4Config, ReliableMulticast, ReliableUnicast, Unicast3Config,
+    Unicast4Config,
+};
+use crate::protocols::rsvp::{Rsvp, RsvpConfig};
+use crate::protocols::sequencer::{Sequencer, SequencerConfig};
+use crate::protocols::stable::{Stable, StableConfig};
+use crate::protocols::state::{StateConfig, StateSockConfig, StateTransfer, StateTransferConfig};
+use crate::protocols::transport::{InProcessConfig, TcpConfig, Transport, UdpConfig};
+use crate::services::counter::{Counter, CounterConfig};
+use crate::services::lock::{Lock, LockConfig};
+use crate::stack::net::Listener;
+use crate::stack::provider::DiscoveryProvider;
+use crate::types::attributes::Attributes;
+use crate::types::capabilities;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// The default configuration of every known protocol. [`Registry::default`] has the built-in ones.
+#[derive(Clone, Debug)]
+pub struct Registry(Vec<ProtocolConfig>);
+
+impl Registry {
+    /// Adds a protocol with these default attributes, replacing one of the same name.
+    pub fn register(&mut self, defaults: impl Into<ProtocolConfig>) {
+        let defaults = defaults.into();
+        self.0.retain(|known| !known.name().eq_ignore_ascii_case(defaults.name()));
+        self.0.push(defaults);
+    }
+
+    /// Returns the default configuration of a protocol. The name is case-insensitive.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<ProtocolConfig> {
+        self.0.iter().find(|known| known.name().eq_ignore_ascii_case(name)).cloned()
+    }
+
+    /// Returns the default configurations, in the order of registration.
+    pub fn iter(&self) -> impl Iterator<Item = &ProtocolConfig> {
+        self.0.iter()
+    }
+}
+
+/// Implements [`ProtocolFactory`] for each configuration and registers it. The braces after an entry
+/// hold further methods of the trait.
+macro_rules! built_in {
+    ($($config:ident => $protocol:ident $({ $($method:tt)* })?,)*) => {
+        $(impl ProtocolFactory for $config {
+            fn build(&self) -> Box<dyn Protocol> {
+                Box::new($protocol::new(self.clone()))
+            }
+
+            $($($method)*)?
+        })*
+
+        impl Default for Registry {
+            fn default() -> Self {
+                Self([$($config::default().into(),)*].into())
+            }
+        }
+    };
+}
+
+built_in! {
+    UdpConfig => Transport,
+    TcpConfig => Transport,
+    InProcessConfig => Transport,
+    PingConfig => Discovery,
+    MpingConfig => Discovery,
+    TcpPingConfig => Discovery {
+        fn provider(&self) -> Option<Box<dyn DiscoveryProvider>> {
+            self.resolver()
+        }
+    },
+    LocalPingConfig => Discovery,
+    Merge3Config => Merge3 {
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::merge_detection(plan, problems);
+        }
+    },
+    FdSock2Config => FdSock2 {
+        fn listener(&self) -> Option<Listener> {
+            Some(Listener { offset: self.offset, port_range: self.port_range })
+        }
+    },
+    FdAll3Config => FdAll3,
+    VerifySuspect2Config => VerifySuspect2 {
+        fn capabilities(&self) -> u32 {
+            capabilities::VERIFIES
+        }
+    },
+    VerifySuspectConfig => VerifySuspect2 {
+        fn capabilities(&self) -> u32 {
+            capabilities::VERIFIES
+        }
+    },
+    BarrierConfig => Barrier,
+    Nakack2Config => ReliableMulticast {
+        fn capabilities(&self) -> u32 {
+            if self.discard_delivered_msgs { 0 } else { capabilities::TAIL_REPAIR }
+        }
+    },
+    Nakack4Config => ReliableMulticast,
+    Unicast3Config => ReliableUnicast,
+    Unicast4Config => ReliableUnicast,
+    StableConfig => Stable {
+        fn capabilities(&self) -> u32 {
+            capabilities::REFERENCE_DIGESTS
+        }
+    },
+    GmsConfig => Gms {
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::synchrony(plan, problems);
+        }
+    },
+    PrimaryConfig => Primary {
+        fn capabilities(&self) -> u32 {
+            capabilities::PRIMARY
+        }
+
+        fn check(&self, plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::primary(plan, problems);
+        }
+    },
+    MfcConfig => FlowControl {
+        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::overrides(self.protocol(), self.overridden(), problems);
+        }
+    },
+    UfcConfig => FlowControl {
+        fn check(&self, _plan: &StackPlan, problems: &mut Vec<PlanProblem>) {
+            checks::overrides(self.protocol(), self.overridden(), problems);
+        }
+    },
+    SequencerConfig => Sequencer,
+    Frag2Config => Frag2,
+    RsvpConfig => Rsvp {
+        fn capabilities(&self) -> u32 {
+            capabilities::FLUSH
+        }
+    },
+    StateTransferConfig => StateTransfer,
+    StateConfig => StateTransfer,
+    StateSockConfig => StateTransfer,
+    CounterConfig => Counter {
+        fn capabilities(&self) -> u32 {
+            capabilities::COUNTS
+        }
+    },
+    LockConfig => Lock {
+        fn capabilities(&self) -> u32 {
+            capabilities::LOCKS
+        }
+    },
+    DiscardConfig => Discard,
+    DelayConfig => Delay,
+    DropConfig => Drop,
+    DuplConfig => Dupl,
+    ShuffleConfig => Shuffle,
+}

@@ -1,0 +1,160 @@
+//! The layer that matches RPC responses to requests (JGroups `RequestCorrelator`).
+//!
+//! It sits above admission, so requests wait in the same queues as all other messages and keep
+//! their order with them.
+
+use super::client::Calls;
+use super::server::Serving;
+use super::{Call, MAX_CALLS, Respond, SERVICE};
+use crate::stack::size::too_large;
+use crate::wire::header::CorrelatorKind;
+use crate::wire::{Header, ProtId};
+use crate::{
+    Batch, Consumed, Cx, Dir, Event, Facility, Flow, FlowEvent, Interests, MembershipEvent, OpId,
+    Operation, PrimaryStatus, Protocol, Query, SendRefusal, Spec, TimerKey, Withdrawal,
+};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// The timeout of an RPC whose operation has none.
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The top layer of every group's stack. Each of its timers is the deadline of the operation with
+/// that id.
+#[derive(Debug, Default)]
+pub struct Correlator {
+    client: Calls,
+    server: Serving,
+}
+
+impl Correlator {
+    fn call(&mut self, op: OpId, timeout: Duration, call: Call, cx: &mut Cx<'_>) {
+        let token = cx.app_token(op);
+        if let Some(why) = self.refusal(&call, cx) {
+            return cx.resolve(token, Err(why));
+        }
+        cx.arm(TimerKey(op.0), cx.now + timeout);
+        for mut request in self.client.begin(op, token, timeout, call, cx) {
+            match too_large(&request, cx) {
+                Some(refusal) => cx.discard(&mut request, refusal),
+                None => cx.send_down(request),
+            }
+        }
+    }
+
+    fn refusal(&self, call: &Call, cx: &Cx<'_>) -> Option<SendRefusal> {
+        if cx.group().sends_suspended(cx.now) == Some(PrimaryStatus::No) {
+            return Some(SendRefusal::NotPrimary);
+        }
+        // The RPCs that fill the table may be waiting for this one.
+        if call.ask.is_control() {
+            return None;
+        }
+        if !self.client.has_room() {
+            return Some(SendRefusal::TooManyCalls { limit: MAX_CALLS as u64 });
+        }
+        let limit = cx.ask_below(|reply| Query::QueueFull(reply))?;
+        Some(SendRefusal::TooManyCalls { limit })
+    }
+
+    /// Ends an RPC early, and withdraws those of its requests that are still queued.
+    fn end(&mut self, op: OpId, cause: Withdrawal, cx: &mut Cx<'_>) {
+        let queued = match cause {
+            Withdrawal::Expired => self.client.expire(op, cx),
+            Withdrawal::Cancelled | Withdrawal::Closed => self.client.withdraw(op, cx),
+        };
+        if queued {
+            cx.raise(Dir::Down, FlowEvent::Withdraw { op, cause });
+        }
+    }
+}
+
+impl Protocol for Correlator {
+    fn spec(&self) -> Spec {
+        Spec {
+            name: SERVICE.0,
+            id: Some(ProtId::REQUEST_CORRELATOR),
+            interests: Interests { events: true, ..Interests::default() },
+            provides: &[Facility::Service(SERVICE)],
+            needs_below: &[Facility::Admission],
+            needs_above: &[],
+        }
+    }
+
+    fn stop(&mut self, cx: &mut Cx<'_>) {
+        self.client.close(cx);
+    }
+
+    fn on_operation(&mut self, operation: Operation, cx: &mut Cx<'_>) {
+        let Operation { op, timeout, body, .. } = operation;
+        if let Some(op) = op {
+            match body.take() {
+                Some(call) => self.call(op, timeout.unwrap_or(UNLIMITED), call, cx),
+                None => cx.reject(Some(op), SERVICE),
+            }
+        } else if let Some(Respond { request, answer }) = body.take()
+            && let Some(own) = self.server.answer(request, answer, cx)
+        {
+            self.client.answered(cx.local(), own.id, own.answer, cx);
+        }
+    }
+
+    /// Consumes requests and responses. The application never reads them as messages.
+    fn up(&mut self, batch: &mut Batch, cx: &mut Cx<'_>) {
+        let from = batch.src;
+        let mut owed: Vec<Consumed> = Vec::new();
+        batch.retain(|m| {
+            let header = match m.headers.get(ProtId::REQUEST_CORRELATOR) {
+                // Other correlator ids belong to the application.
+                Some(Header::Correlator(h)) if h.correlator == ProtId::REQUEST_CORRELATOR.0 => {
+                    h.clone()
+                }
+                _ => return true,
+            };
+            match header.kind {
+                CorrelatorKind::Request => {
+                    if let Some(own) = self.server.request(from, &header, m, cx) {
+                        self.client.answered(from, own.id, own.answer, cx);
+                    }
+                }
+                CorrelatorKind::Response | CorrelatorKind::Failure => {
+                    self.client.arrived(from, &header, &m.body, cx);
+                }
+            }
+            let one = Consumed::one(from, m.receipt);
+            if !owed.iter_mut().rev().take(2).any(|sum| sum.absorb(&one)) {
+                owed.push(one);
+            }
+            false
+        });
+        owed.into_iter().for_each(|sum| cx.mark_consumed(sum));
+    }
+
+    fn on_event(&mut self, dir: Dir, ev: &Event, cx: &mut Cx<'_>) -> Flow {
+        match (dir, ev) {
+            (Dir::Up, Event::Membership(MembershipEvent::View(view))) => {
+                self.client.install(view, cx);
+                self.server.install(view);
+            }
+            (_, Event::Membership(MembershipEvent::Disconnect | MembershipEvent::Closing)) => {
+                self.client.close(cx);
+            }
+            (Dir::Up, Event::Flow(FlowEvent::Withdraw { op, cause })) => self.end(*op, *cause, cx),
+            _ => {}
+        }
+        Flow::Pass
+    }
+
+    fn on_timer(&mut self, key: TimerKey, cx: &mut Cx<'_>) {
+        self.end(OpId(key.0), Withdrawal::Expired, cx);
+    }
+
+    fn on_sent(&mut self, key: u64, how: Result<(), SendRefusal>, cx: &mut Cx<'_>) {
+        self.client.sent(key, how, cx);
+    }
+
+    fn inspect(&self, out: &mut dyn FnMut(&str, u64)) {
+        self.client.inspect(out);
+        self.server.inspect(out);
+    }
+}

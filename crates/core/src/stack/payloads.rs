@@ -1,0 +1,97 @@
+//! Applies [`Protocol::on_payload`] to messages, batches and runs alike.
+
+use crate::types::message_run::Order;
+use crate::wire::Body;
+use crate::{
+    Batch, Cx, Dir, Flow, Message, MessageRun, Pool, Protocol, RunFlow, SendRefusal, Uuid,
+};
+use alloc::vec::Vec;
+
+fn visit(layer: &mut dyn Protocol, dir: Dir, src: Uuid, m: &mut Message, cx: &mut Cx<'_>) -> Flow {
+    match &mut m.body {
+        Body::Bytes(Some(payload)) => layer.on_payload(dir, src, payload, cx),
+        _ => Flow::Pass,
+    }
+}
+
+pub(super) fn down(layer: &mut dyn Protocol, m: &mut Message, cx: &mut Cx<'_>) -> Flow {
+    let flow = visit(layer, Dir::Down, cx.local(), m, cx);
+    if flow == Flow::Stop {
+        cx.discard(m, SendRefusal::Dropped);
+    }
+    flow
+}
+
+pub(super) fn up(layer: &mut dyn Protocol, batch: &mut Batch, cx: &mut Cx<'_>) {
+    let src = batch.src;
+    batch.retain(|m| {
+        let keep = visit(layer, Dir::Up, src, m, cx) == Flow::Pass;
+        if !keep {
+            cx.mark_dropped(src, m.receipt);
+        }
+        keep
+    });
+}
+
+/// A payload that the layer dropped or resized.
+struct Changed {
+    index: usize,
+    original_len: usize,
+    flow: Flow,
+}
+
+/// Visits the payloads of a run. If the result is no longer a valid run, its messages are emitted
+/// individually and `run` is left empty.
+pub(super) fn run(
+    layer: &mut dyn Protocol,
+    dir: Dir,
+    run: &mut MessageRun,
+    cx: &mut Cx<'_>,
+) -> RunFlow {
+    if run.order == Order::Wrapped {
+        // The headers of these messages are derived from their unmodified payloads.
+        return RunFlow::Split;
+    }
+    let (src, mut changes) = (run.src, Vec::new());
+    for (index, payload) in run.payloads.iter_mut().enumerate() {
+        let original_len = payload.len();
+        let flow = layer.on_payload(dir, src, payload, cx);
+        if flow == Flow::Stop || payload.len() != original_len {
+            changes.push(Changed { index, original_len, flow });
+        }
+    }
+    // A run derives its receipts from the payload lengths, and has no gaps or empty payloads.
+    let is_intact = |c: &Changed| {
+        c.flow == Flow::Pass
+            && run.account.pool == Pool::Exempt
+            && !run.payloads[c.index].is_empty()
+    };
+    if !changes.iter().all(is_intact) {
+        split(dir, run, changes, cx);
+    }
+    RunFlow::Pass
+}
+
+#[cold]
+fn split(dir: Dir, run: &mut MessageRun, changes: Vec<Changed>, cx: &mut Cx<'_>) {
+    let whole = MessageRun { payloads: core::mem::take(&mut run.payloads), ..*run };
+    let mut changes = changes.into_iter().peekable();
+    let mut batch = Batch::new(run.src, true, false);
+    for (index, mut m) in whole.into_messages().enumerate() {
+        if let Some(change) = changes.next_if(|c| c.index == index) {
+            m.receipt = run.account.receipt_for(change.original_len);
+            if change.flow == Flow::Stop {
+                cx.mark_dropped(run.src, m.receipt);
+                continue;
+            }
+        }
+        match dir {
+            Dir::Down => cx.send_down(m),
+            Dir::Up => {
+                m.src = Some(run.src.into());
+                batch.push(m);
+            }
+        }
+    }
+    cx.deliver_up(batch);
+}

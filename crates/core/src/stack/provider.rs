@@ -1,0 +1,102 @@
+//! The interface to external sources of member addresses, such as DNS, files or databases.
+
+use crate::{Endpoint, Uuid};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+/// The error of a provider. The driver logs it, and discovery continues with the last result.
+pub type ProviderError = alloc::boxed::Box<dyn core::error::Error + Send + Sync>;
+
+/// Tells discovery where members may be.
+///
+/// The methods may block. A driver calls them on a worker thread, one at a time, so a slow store
+/// delays discovery but never a heartbeat. The simulator calls them in virtual time.
+pub trait DiscoveryProvider: Send + 'static {
+    /// Returns the transport endpoints of the members of `cluster`. Called at every discovery.
+    /// Stale entries and the member's own address are harmless.
+    fn lookup(&mut self, cluster: &str) -> Result<Vec<Endpoint>, ProviderError>;
+
+    /// Creates or updates this member's entry. Called before every lookup.
+    fn publish(&mut self, _member: &MemberRecord) -> Result<(), ProviderError> {
+        Ok(())
+    }
+
+    /// Removes this member's entry when it leaves. A member that crashes leaves its entry behind.
+    fn remove(&mut self, _member: &MemberRecord) -> Result<(), ProviderError> {
+        Ok(())
+    }
+}
+
+/// A member's entry in a discovery store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberRecord {
+    /// The cluster name.
+    pub cluster: String,
+    /// The member.
+    pub member: Uuid,
+    /// Its logical name.
+    pub name: Arc<str>,
+    /// The address of its transport.
+    pub address: SocketAddr,
+    /// Whether it is the coordinator of its view.
+    pub coordinator: bool,
+}
+
+/// Work that a layer has for its provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProviderRequest {
+    /// Publish the record, then look up its cluster.
+    Refresh(MemberRecord),
+    /// Remove the record.
+    Remove(MemberRecord),
+}
+
+/// The outcome of a [`ProviderRequest`].
+#[derive(Debug, Default)]
+pub struct ProviderOutcome {
+    /// The addresses found, or `None` if the lookup failed or was not requested.
+    pub addresses: Option<Vec<SocketAddr>>,
+    /// One message for each step that failed.
+    pub errors: Vec<String>,
+}
+
+impl ProviderRequest {
+    /// Carries the request out, and resolves host names with `resolve`. A failed step does not
+    /// prevent the others.
+    pub fn run(
+        &self,
+        provider: &mut dyn DiscoveryProvider,
+        mut resolve: impl FnMut(&str) -> Result<Vec<core::net::IpAddr>, ProviderError>,
+    ) -> ProviderOutcome {
+        let mut errors = Vec::new();
+        let mut failed = |step: &str, e| errors.push(alloc::format!("failed to {step}: {e}"));
+        let record = match self {
+            Self::Refresh(record) => record,
+            Self::Remove(record) => {
+                provider.remove(record).unwrap_or_else(|e| failed("remove this member", e));
+                return ProviderOutcome { addresses: None, errors };
+            }
+        };
+        provider.publish(record).unwrap_or_else(|e| failed("publish this member", e));
+        let endpoints = provider.lookup(&record.cluster).map_err(|e| failed("look up members", e));
+        let addresses = endpoints.ok().map(|endpoints| {
+            let mut addresses = Vec::new();
+            for endpoint in endpoints {
+                match endpoint {
+                    Endpoint::Addr(addr) => addresses.push(addr),
+                    Endpoint::Name(host, port) => match resolve(&host) {
+                        Ok(ips) => {
+                            addresses.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port)))
+                        }
+                        Err(e) => failed(&alloc::format!("resolve host {host:?}"), e),
+                    },
+                }
+            }
+            addresses
+        });
+        ProviderOutcome { addresses, errors }
+    }
+}

@@ -1,0 +1,254 @@
+//! Which multicasts an application state contains (decision 063).
+//!
+//! A digest only says how far a member's receive windows have advanced. A window also advances over
+//! messages that the application never gets: those sent before a join or during a partition, and
+//! the member's own messages without loopback. [`Contents`] records what did reach the application.
+
+use crate::wire::SeqnoPair;
+use crate::{Digest, Uuid, View, wire};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// Senders that are remembered after they have left.
+const MAX_FORMER: usize = 64;
+/// Gaps beyond the first of each sender. The contents travel in a header, which must fit a packet.
+const MAX_EXTRA_GAPS: usize = 32;
+
+/// The multicasts that a state contains, by sender and sequence number.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    streams: BTreeMap<Uuid, Stream>,
+}
+
+/// How a multicast relates to a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Inclusion {
+    /// The state contains it.
+    Included,
+    /// The state lacks it but contains a later message of its sender, so it cannot be delivered in
+    /// order.
+    Missing,
+    /// It follows everything that the state contains of its sender.
+    Later,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Stream {
+    /// The highest sequence number that the state contains.
+    highest: i64,
+    /// Sorted and disjoint. They may lie above `highest`.
+    gaps: Vec<Gap>,
+    /// The number of consecutive views without the sender.
+    absent: u32,
+}
+
+/// The sequence numbers above `after`, up to and including `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Gap {
+    after: i64,
+    last: i64,
+}
+
+impl Gap {
+    fn contains(self, seqno: i64) -> bool {
+        self.after < seqno && seqno <= self.last
+    }
+}
+
+impl Contents {
+    /// A state that contains every multicast of each sender up to the given sequence number.
+    pub fn up_to(highest: impl IntoIterator<Item = (Uuid, i64)>) -> Self {
+        let stream = |highest| Stream { highest, ..Stream::default() };
+        Self { streams: highest.into_iter().map(|(m, n)| (m, stream(n))).collect() }
+    }
+
+    /// How the multicast `seqno` of `sender` relates to the state.
+    #[must_use]
+    pub fn inclusion(&self, sender: Uuid, seqno: i64) -> Inclusion {
+        if seqno > self.highest(sender) {
+            Inclusion::Later
+        } else if self.is_skipped(sender, seqno) {
+            Inclusion::Missing
+        } else {
+            Inclusion::Included
+        }
+    }
+
+    /// Records that the state lacks the multicasts of `sender` above `after`, up to and including
+    /// `last`. If there are too many gaps, the oldest are joined: a message between them then counts
+    /// as missing, which is the safe error.
+    pub fn skip(&mut self, sender: Uuid, after: i64, last: i64) {
+        if last <= after {
+            return;
+        }
+        let gaps = &mut self.streams.entry(sender).or_default().gaps;
+        let touched =
+            gaps.partition_point(|g| g.last < after)..gaps.partition_point(|g| g.after <= last);
+        let is_new = touched.is_empty();
+        let join = |a: Gap, b: &Gap| Gap { after: a.after.min(b.after), last: a.last.max(b.last) };
+        let gap = gaps[touched.clone()].iter().fold(Gap { after, last }, join);
+        gaps.splice(touched, [gap]);
+        if is_new {
+            self.limit_gaps();
+        }
+    }
+
+    fn limit_gaps(&mut self) {
+        let extra: usize = self.streams.values().map(|s| s.gaps.len().saturating_sub(1)).sum();
+        if extra > MAX_EXTRA_GAPS
+            && let Some(stream) = self.streams.values_mut().max_by_key(|s| s.gaps.len())
+        {
+            let oldest = stream.gaps.remove(0);
+            stream.gaps[0].after = oldest.after;
+        }
+    }
+
+    /// Records that the application received the multicast `seqno` of `sender`.
+    pub(crate) fn add(&mut self, sender: Uuid, seqno: i64) {
+        let stream = self.streams.entry(sender).or_default();
+        stream.highest = stream.highest.max(seqno);
+        // An out-of-band message can become complete after its last fragment was reported as skipped.
+        let at = stream.gaps.partition_point(|g| g.last < seqno);
+        if let Some(gap) = stream.gaps.get(at).copied().filter(|g| g.contains(seqno)) {
+            stream.gaps.remove(at);
+            self.skip(sender, gap.after, seqno - 1);
+            self.skip(sender, seqno, gap.last);
+        }
+    }
+
+    pub(crate) fn highest(&self, sender: Uuid) -> i64 {
+        self.streams.get(&sender).map_or(0, |s| s.highest)
+    }
+
+    /// The highest sequence number of each sender of which the state contains anything.
+    pub(crate) fn senders(&self) -> impl Iterator<Item = (Uuid, i64)> {
+        self.streams.iter().map(|(m, s)| (*m, s.highest)).filter(|(_, n)| *n > 0)
+    }
+
+    pub(crate) fn is_skipped(&self, sender: Uuid, seqno: i64) -> bool {
+        self.streams.get(&sender).is_some_and(|s| s.gaps.iter().any(|g| g.contains(seqno)))
+    }
+
+    /// Replaces the contents with those of a fetched state. Whatever this member has already
+    /// received or skipped beyond that state will not come again, and becomes a gap.
+    pub(crate) fn replace(&mut self, state: Contents) {
+        for (m, old) in core::mem::replace(self, state).streams {
+            let highest = self.highest(m);
+            self.skip(m, highest, old.highest);
+            for gap in old.gaps {
+                self.skip(m, gap.after.max(highest), gap.last);
+            }
+        }
+    }
+
+    /// A copy that claims nothing beyond `digest` for `members`. The gaps of former members are final
+    /// and recorded, so their out-of-band messages beyond the digest stay listed.
+    pub(crate) fn capped(&self, digest: &Digest, members: &[Uuid]) -> Self {
+        let mut capped = self.clone();
+        for (m, pair) in digest.iter().filter(|(m, _)| members.contains(m)) {
+            if let Some(stream) = capped.streams.get_mut(&m) {
+                stream.highest = stream.highest.min(pair.delivered);
+            }
+        }
+        capped
+    }
+
+    /// Forgets the senders that left first, if too many have left.
+    pub(crate) fn enter(&mut self, view: &View) {
+        let mut former = Vec::new();
+        for (m, stream) in &mut self.streams {
+            stream.absent = if view.contains(*m) { 0 } else { stream.absent.saturating_add(1) };
+            former.extend((stream.absent > 0).then_some((stream.absent, *m)));
+        }
+        former.sort_unstable();
+        for (_, m) in former.iter().skip(MAX_FORMER) {
+            self.streams.remove(m);
+        }
+    }
+
+    /// See docs/reference/wire-extensions.md.
+    pub(crate) fn to_wire(&self) -> wire::Digest {
+        let entry = |m: Uuid, delivered, received| (m.into(), SeqnoPair { delivered, received });
+        let highest = self.senders().map(|(m, n)| entry(m, n, n));
+        let gaps = self.streams.iter().flat_map(|(m, s)| s.gaps.iter().map(|g| (*m, *g)));
+        let gaps = gaps.map(|(m, gap)| entry(m, gap.after, gap.last));
+        wire::Digest { entries: highest.chain(gaps).collect() }
+    }
+
+    pub(crate) fn from_wire(digest: &wire::Digest) -> Option<Self> {
+        let mut contents = Self::default();
+        for (address, SeqnoPair { delivered, received }) in &digest.entries {
+            let sender = address.uuid().filter(|_| (0..=*received).contains(delivered))?;
+            if delivered == received {
+                contents.streams.entry(sender).or_default().highest = *delivered;
+            } else {
+                contents.skip(sender, *delivered, *received);
+            }
+        }
+        Some(contents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Inclusion::{Included, Later, Missing};
+    use super::*;
+    use crate::wire::Encode;
+
+    const A: Uuid = Uuid::new(1, 2);
+
+    fn inclusions<const N: usize>(contents: &Contents, seqnos: [i64; N]) -> [Inclusion; N] {
+        seqnos.map(|n| contents.inclusion(A, n))
+    }
+
+    #[test]
+    fn a_skipped_message_is_missing_only_below_a_delivered_one() {
+        let mut contents = Contents::up_to([(A, 2)]);
+        contents.skip(A, 2, 4);
+        assert_eq!(inclusions(&contents, [2, 3, 4]), [Included, Later, Later]);
+        contents.add(A, 5);
+        assert_eq!(inclusions(&contents, [2, 3, 4, 5]), [Included, Missing, Missing, Included]);
+        contents.add(A, 3);
+        assert_eq!(inclusions(&contents, [3, 4]), [Included, Missing]);
+    }
+
+    #[test]
+    fn excess_gaps_are_joined_and_none_is_forgotten() {
+        let mut contents = Contents::up_to([(A, 1000)]);
+        (0..100).for_each(|i| contents.skip(A, 2 * i, 2 * i + 1));
+        assert_eq!(contents.streams[&A].gaps.len(), MAX_EXTRA_GAPS + 1);
+        assert!((0..100).all(|i| contents.inclusion(A, 2 * i + 1) == Missing));
+        assert_eq!(inclusions(&contents, [2, 198]), [Missing, Included]);
+    }
+
+    #[test]
+    fn a_fetched_state_fills_own_gaps_and_loses_what_only_this_member_had() {
+        let mut contents = Contents::up_to([(A, 6)]);
+        contents.skip(A, 0, 3);
+        contents.replace(Contents::up_to([(A, 5)]));
+        contents.add(A, 7);
+        assert_eq!(inclusions(&contents, [1, 5, 6, 7]), [Included, Included, Missing, Included]);
+    }
+
+    /// The vector of docs/reference/wire-extensions.md.
+    #[test]
+    fn the_encoding_matches_the_documented_bytes() {
+        let mut contents = Contents::up_to([(A, 9)]);
+        contents.skip(A, 0, 4);
+        let digest = contents.to_wire();
+        let hex: alloc::string::String =
+            digest.to_bytes().iter().map(|b| alloc::format!("{b:02x}")).collect();
+        assert_eq!(
+            hex,
+            [
+                "0002",
+                "0200000000000000020000000000000001",
+                "0200000000000000020000000000000001",
+                "110900",
+                "110004"
+            ]
+            .concat()
+        );
+        assert_eq!(Contents::from_wire(&digest), Some(contents));
+    }
+}

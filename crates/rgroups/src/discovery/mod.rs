@@ -1,0 +1,16 @@
+//! Custom sources of member addresses.
+//!
+//! A backend implements [`DiscoveryProvider`]. Its configuration implements
+//! [`ProtocolFactory`](crate::protocol::ProtocolFactory), builds the layer with
+//! [`Discovery::with_provider`], and is registered with
+//! [`ConfigLoader::register`](crate::ConfigLoader::register). The example `custom_discovery` is a
+//! complete backend.
+//!
+//! Each provider runs on a thread of its own. Its errors are logged with code `RG0310`, and
+//! discovery continues with the addresses that it found last.
+
+mod worker;
+
+pub use rgroups_core::protocols::discovery::Discovery;
+pub use rgroups_core::stack::provider::{DiscoveryProvider, MemberRecord, ProviderError};
+pub(crate) use worker::{Worker, resolve};

@@ -1,0 +1,61 @@
+//! Runs a discovery provider off the driver's thread.
+
+use super::{DiscoveryProvider, ProviderError};
+use rgroups_core::stack::provider::{ProviderOutcome, ProviderRequest};
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc;
+use std::task::Waker;
+
+/// The handle to a provider's thread. The thread ends after the handle is dropped.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    requests: mpsc::Sender<ProviderRequest>,
+    outcomes: mpsc::Receiver<(ProviderRequest, ProviderOutcome)>,
+    pending: usize,
+}
+
+impl Worker {
+    /// Starts the thread. It calls `waker` whenever an outcome is ready.
+    pub(crate) fn spawn(
+        mut provider: Box<dyn DiscoveryProvider>,
+        waker: Waker,
+    ) -> io::Result<Self> {
+        let (requests, queue) = mpsc::channel::<ProviderRequest>();
+        let (results, outcomes) = mpsc::channel();
+        std::thread::Builder::new().name("rgroups discovery".into()).spawn(move || {
+            for request in queue {
+                let run = AssertUnwindSafe(|| request.run(provider.as_mut(), resolve));
+                let outcome = catch_unwind(run).unwrap_or_else(|_| ProviderOutcome {
+                    addresses: None,
+                    errors: vec!["the provider panicked".into()],
+                });
+                // After the member has ended, the remaining requests still run.
+                let _ = results.send((request, outcome));
+                waker.wake_by_ref();
+            }
+        })?;
+        Ok(Self { requests, outcomes, pending: 0 })
+    }
+
+    pub(crate) fn submit(&mut self, request: ProviderRequest) {
+        self.pending += usize::from(self.requests.send(request).is_ok());
+    }
+
+    /// Returns the next finished request.
+    pub(crate) fn poll(&mut self) -> Option<(ProviderRequest, ProviderOutcome)> {
+        let finished = self.outcomes.try_recv().ok()?;
+        self.pending -= 1;
+        Some(finished)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pending == 0
+    }
+}
+
+/// Resolves a host name with the system's resolver. Blocks.
+pub(crate) fn resolve(host: &str) -> Result<Vec<IpAddr>, ProviderError> {
+    Ok((host, 0).to_socket_addrs()?.map(|addr| addr.ip()).collect())
+}

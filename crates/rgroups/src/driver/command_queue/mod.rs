@@ -1,0 +1,339 @@
+//! The queue from the application to the driver.
+//!
+//! It holds the [`SendWindows`] under the same lock, so that admitting a message and queueing it are
+//! one step.
+
+mod replies;
+mod request;
+
+pub(crate) use self::replies::{Replies, Reply};
+pub(crate) use self::request::{Charge, Request};
+
+use crate::Address;
+use bytes::Bytes;
+use rgroups_core::node::{QueueId, SendWindows, WindowUpdate, send_cost};
+use rgroups_core::types::message_batch::plain_payload;
+use rgroups_core::{
+    Command, MessageBatch, MessageRun, OpId, OpResult, SendRefusal, Time, Uuid, wire,
+};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use tokio::sync::oneshot;
+
+/// Bytes that may be queued before every send has to wait for its result. Credit bounds each send
+/// queue, so only traffic without flow control or to many destinations reaches this.
+const LIMIT: u64 = 8_000_000;
+/// The cost in bytes at which a run of multicasts is closed.
+const MAX_RUN_COST: u64 = 256_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// Sends and operations are refused; the driver still takes other requests.
+    Closing,
+    /// The driver has ended.
+    Closed,
+}
+
+#[derive(Debug)]
+struct State {
+    requests: VecDeque<Request>,
+    bytes: u64,
+    phase: Phase,
+    windows: SendWindows,
+}
+
+/// The requests that the driver has not taken yet.
+#[derive(Debug)]
+pub(crate) struct CommandQueue {
+    local: Uuid,
+    state: Mutex<State>,
+    next_op: AtomicU64,
+    asleep: AtomicBool,
+    waker: Waker,
+    pub(crate) replies: Replies,
+}
+
+/// The outcome of [`CommandQueue::attempt`].
+#[derive(Debug)]
+pub(crate) enum Attempt {
+    Admitted,
+    /// The message has to wait for credit, from this member if it is known.
+    NoCredit(wire::Message, Option<Address>),
+    /// The message has to wait for the driver.
+    Crowded(wire::Message),
+    Closed,
+}
+
+/// The requests of one turn.
+#[derive(Debug, Default)]
+pub(crate) struct Taken {
+    pub(crate) requests: Vec<Request>,
+    /// The number of requests left in the queue.
+    pub(crate) left: usize,
+}
+
+/// Cancels an operation unless it has completed.
+struct CancelOnDrop<'a>(&'a CommandQueue, Option<OpId>);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(op) = self.1 {
+            self.0.push(Request::Command(Command::Cancel(op)));
+        }
+    }
+}
+
+impl CommandQueue {
+    /// `waker` interrupts the driver's wait.
+    pub(crate) fn new(local: Uuid, waker: Waker) -> Self {
+        let windows = SendWindows::default();
+        let state = State { requests: VecDeque::new(), bytes: 0, phase: Phase::Open, windows };
+        Self {
+            local,
+            state: Mutex::new(state),
+            next_op: AtomicU64::new(1),
+            asleep: AtomicBool::new(false),
+            waker,
+            replies: Replies::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Releases the lock, and wakes the driver if it sleeps.
+    fn notify(&self, state: MutexGuard<'_, State>) {
+        drop(state);
+        // The load avoids a write while the driver is busy.
+        if self.asleep.load(Ordering::Acquire) && self.asleep.swap(false, Ordering::AcqRel) {
+            self.waker.wake_by_ref();
+        }
+    }
+
+    /// Queues a message if its send window admits it; see [`SendWindows::admit`] for `oversize`.
+    pub(crate) fn attempt(
+        &self,
+        (queue, cost): Charge,
+        mut message: wire::Message,
+        oversize: bool,
+    ) -> Attempt {
+        let mut state = self.lock();
+        if state.phase != Phase::Open {
+            return Attempt::Closed;
+        }
+        let dest = || message.dest.as_ref().and_then(wire::Address::uuid);
+        if state.bytes > LIMIT || queue == QueueId::Free && state.windows.is_held(dest()) {
+            return Attempt::Crowded(message);
+        }
+        if let Err(by) = state.windows.admit(queue, cost, oversize) {
+            return Attempt::NoCredit(message, by.map(Address));
+        }
+        state.bytes += cost;
+        match plain_payload(&mut message) {
+            Some(payload) => state.push_plain(self.local, std::mem::take(payload), cost),
+            None => {
+                let batch = MessageBatch::outgoing(self.local, message);
+                state.requests.push_back(Request::Messages(batch, (queue, cost)));
+            }
+        }
+        self.notify(state);
+        Attempt::Admitted
+    }
+
+    /// Like [`CommandQueue::attempt`] for a plain multicast. Takes `payload` if it is admitted.
+    pub(crate) fn attempt_bare(&self, payload: &mut Bytes) -> bool {
+        let cost = send_cost(payload.len());
+        let mut state = self.lock();
+        let open = state.phase == Phase::Open && state.bytes <= LIMIT;
+        if !open || state.windows.admit(QueueId::Multicast, cost, false).is_err() {
+            return false;
+        }
+        state.bytes += cost;
+        state.push_plain(self.local, std::mem::take(payload), cost);
+        self.notify(state);
+        true
+    }
+
+    /// Returns a new operation id.
+    pub(crate) fn next_op(&self) -> OpId {
+        OpId(self.next_op.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Queues `command`, which must carry the id `op`, and waits for its result. Dropping the future
+    /// cancels the operation.
+    pub(crate) async fn call(
+        &self,
+        op: OpId,
+        command: Command,
+        deadline: Option<Time>,
+        charge: Option<Charge>,
+    ) -> OpResult {
+        let (reply, result) = oneshot::channel();
+        self.submit(Request::Operation { op, command, deadline, charge, reply });
+        let mut cancel = CancelOnDrop(self, Some(op));
+        let result = result.await;
+        cancel.1 = None;
+        self.replies.help();
+        result.unwrap_or(OpResult::Refused(SendRefusal::Closed))
+    }
+
+    /// Queues a request that starts an operation. Returns false if the channel is closing.
+    pub(crate) fn submit(&self, request: Request) -> bool {
+        let mut state = self.lock();
+        if state.phase != Phase::Open {
+            return false;
+        }
+        if let Request::Operation { charge: Some((queue, cost)), .. } = request {
+            state.windows.enqueue_waiting(queue, cost);
+            state.bytes += cost;
+        }
+        state.requests.push_back(request);
+        self.notify(state);
+        true
+    }
+
+    /// Queues a request, even while the channel is closing. Returns false if the driver has ended.
+    pub(crate) fn push(&self, request: Request) -> bool {
+        let mut state = self.lock();
+        if state.phase == Phase::Closed {
+            return false;
+        }
+        state.requests.push_back(request);
+        self.notify(state);
+        true
+    }
+
+    /// Refuses further sends and asks the driver to leave. Idempotent.
+    pub(crate) fn close(&self) {
+        let mut state = self.lock();
+        if state.phase == Phase::Open {
+            state.phase = Phase::Closing;
+            state.requests.push_back(Request::Command(Command::Disconnect));
+            self.notify(state);
+        }
+    }
+
+    /// Returns the bytes that a queue admits now, and the member that limits it.
+    pub(crate) fn window(&self, queue: QueueId) -> (u64, Option<Address>) {
+        let (bytes, limited_by) = self.lock().windows.available(queue);
+        (bytes, limited_by.map(Address))
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.lock().phase == Phase::Open
+    }
+
+    /// Returns the cost of the queued messages, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.lock().bytes
+    }
+
+    /// Announces that the driver is about to sleep. Returns false if requests are queued.
+    pub(super) fn may_sleep(&self) -> bool {
+        self.asleep.store(true, Ordering::SeqCst);
+        // The lock orders this check and every later push, which therefore sees the announcement.
+        let idle = self.lock().requests.is_empty();
+        if !idle {
+            self.asleep.store(false, Ordering::Release);
+        }
+        idle
+    }
+
+    /// Announces that the driver is running and needs no wakeup.
+    pub(super) fn awake(&self) {
+        self.asleep.store(false, Ordering::Release);
+    }
+
+    /// Takes up to `limit` requests, and stops once they cost `limit_bytes`.
+    pub(crate) fn take(&self, limit_bytes: u64, limit: usize) -> Taken {
+        let mut taken = Taken::default();
+        let mut bytes = 0;
+        let mut state = self.lock();
+        taken.requests.reserve(limit.min(state.requests.len()));
+        while taken.requests.len() < limit && bytes < limit_bytes {
+            let Some(request) = state.requests.pop_front() else { break };
+            if let Request::Messages(_, (queue, cost))
+            | Request::Operation { charge: Some((queue, cost)), .. } = request
+            {
+                bytes += cost;
+                state.windows.submitted(queue, cost);
+            }
+            taken.requests.push(request);
+        }
+        state.bytes = state.bytes.saturating_sub(bytes);
+        taken.left = state.requests.len();
+        taken
+    }
+
+    /// Publishes the send windows at the end of a turn.
+    pub(super) fn publish(&self, updates: Vec<WindowUpdate>) {
+        let mut state = self.lock();
+        updates.into_iter().for_each(|update| state.windows.update(update));
+    }
+
+    /// Drops the send windows of departed members.
+    pub(super) fn install(&self, view: &rgroups_core::View) {
+        self.lock().windows.install(view);
+    }
+
+    /// Drops the queued requests, which completes their operations as closed.
+    pub(super) fn shut(&self) {
+        let mut state = self.lock();
+        state.phase = Phase::Closed;
+        state.bytes = 0;
+        let requests = std::mem::take(&mut state.requests);
+        drop(state);
+        drop(requests);
+    }
+}
+
+impl State {
+    /// Appends a plain multicast to the run at the end of the queue, or starts a run.
+    fn push_plain(&mut self, local: Uuid, payload: Bytes, cost: u64) {
+        if let Some(Request::Messages(MessageBatch::Run(run), (_, total))) =
+            self.requests.back_mut()
+            && *total < MAX_RUN_COST
+        {
+            run.payloads.push(payload);
+            *total += cost;
+            return;
+        }
+        let run = MessageBatch::Run(MessageRun::sent(local, vec![payload]));
+        self.requests.push_back(Request::Messages(run, (QueueId::Multicast, cost)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Poll};
+
+    fn flush(queue: &CommandQueue) -> impl Future<Output = OpResult> {
+        let op = queue.next_op();
+        queue.call(op, Command::Flush { op, timeout: None }, None, None)
+    }
+
+    #[test]
+    fn shutting_the_queue_completes_waiting_operations() {
+        let queue = CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone());
+        let (mut call, cx) = (pin!(flush(&queue)), &mut Context::from_waker(Waker::noop()));
+        assert!(call.as_mut().poll(cx).is_pending());
+        queue.shut();
+        assert_eq!(call.poll(cx), Poll::Ready(OpResult::Refused(SendRefusal::Closed)));
+        let attempt = queue.attempt((QueueId::Free, 1), wire::Message::default(), false);
+        assert!(matches!(attempt, Attempt::Closed));
+    }
+
+    #[test]
+    fn dropping_a_waiting_operation_cancels_it() {
+        let queue = CommandQueue::new(Uuid::new(1, 1), Waker::noop().clone());
+        assert!(pin!(flush(&queue)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let requests = queue.take(u64::MAX, usize::MAX).requests;
+        assert!(matches!(requests[..], [_, Request::Command(Command::Cancel(OpId(1)))]));
+    }
+}

@@ -1,0 +1,56 @@
+//! The entries of the command queue.
+
+use crate::Inspection;
+use crate::driver::state::{Inflow, Outlet};
+use bytes::Bytes;
+use rgroups_core::node::QueueId;
+use rgroups_core::stack::app;
+use rgroups_core::{Command, MessageBatch, OpId, OpResult, Time};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The queue of a send, and its cost there in bytes.
+pub(crate) type Charge = (QueueId, u64);
+
+/// Work for the driver.
+///
+/// A `deadline` is fixed when the application submits the request. The driver may take the request
+/// late, so it derives the stack's timeout from the deadline at that point.
+#[derive(Debug)]
+pub(crate) enum Request {
+    /// Messages that the send windows have admitted. Their senders do not wait.
+    Messages(MessageBatch, Charge),
+    /// A command whose caller waits for the result.
+    Operation {
+        op: OpId,
+        command: Command,
+        deadline: Option<Time>,
+        /// Present for a send.
+        charge: Option<Charge>,
+        reply: oneshot::Sender<OpResult>,
+    },
+    /// A command without a result.
+    Command(Command),
+    /// Fetches a state, and passes its parts and the outcome to `told`.
+    FetchState {
+        call: app::FetchState,
+        by: Time,
+        told: Arc<Inflow>,
+    },
+    /// Reports that the reader has a whole state, with its bytes if the reader collected them.
+    TakeState {
+        take: app::TakeState,
+        whole: Option<Bytes>,
+    },
+    /// Starts to provide our state, and reports the progress to `outlet`.
+    GiveState {
+        answer: app::AnswerState,
+        outlet: Arc<Outlet>,
+    },
+    Inspect(oneshot::Sender<Inspection>),
+    /// Makes these peers unreachable.
+    Faults(Vec<SocketAddr>),
+    /// Stops without leaving.
+    Abort,
+}

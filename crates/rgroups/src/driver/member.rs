@@ -1,0 +1,639 @@
+//! One member, turn by turn.
+
+use super::budget::Budget;
+use super::command_queue::Request;
+use super::pending::Pending;
+use super::providers::Providers;
+use super::report;
+use super::shared::Leading;
+use super::states::States;
+use super::timer_deferral::TimerDeferral;
+use super::waits::Waits;
+use super::warnings::Warnings;
+use crate::driver::event_queue::Item;
+use crate::driver::shared::{Blocked, Ended, Shared};
+use crate::driver::state::StateResponder;
+use crate::log::log;
+use crate::net::Net;
+use crate::net::faults::Faults;
+use crate::types::stats::Stats;
+use crate::{Address, Event, View};
+use rgroups_core::node::{Node, QueueId, RawEvent, RawOp};
+use rgroups_core::protocols::admission::LONGEST_LINGER;
+use rgroups_core::stack::app::Backlog;
+use rgroups_core::types::send;
+use rgroups_core::{
+    AppEvent, Command, Consumed, MessageBatch, OpId, OpResult, Operation, PrimaryClaim, Time, Uuid,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// Bytes of messages and number of requests that one turn takes from the application, so that the
+/// network is looked at often enough.
+const BYTES_PER_TURN: u64 = 1_000_000;
+const REQUESTS_PER_TURN: usize = 1024;
+/// How long the last bytes may take to leave after the member has left.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long the coordinator may take to confirm a leave.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Names of members that left are remembered until there are so many more than members.
+const OLD_NAMES: usize = 512;
+
+/// The result of [`Pump::step`](crate::Pump::step).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Step {
+    /// Step again when the pump's descriptor becomes readable, and at this deadline at the latest.
+    /// The deadline is not rounded, and has passed if there is more work already.
+    Wait(Option<Instant>),
+    /// The member has ended.
+    Ended,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Running,
+    /// The stack was told to leave.
+    Leaving {
+        by: Time,
+    },
+    /// The stack has left; the sockets have not.
+    Flushing {
+        by: Time,
+        how: Ended,
+    },
+    Over,
+}
+
+/// A member with everything that runs it.
+#[derive(Debug)]
+pub(crate) struct Member {
+    node: Node,
+    net: Net,
+    shared: Arc<Shared>,
+    discard_own: bool,
+    providers: Providers,
+    budget: Budget,
+    join: Option<oneshot::Sender<Result<(), String>>>,
+    phase: Phase,
+    pending: Pending,
+    received: Vec<RawEvent>,
+    /// Messages of this turn that go to the stack together.
+    sends: Vec<send::SendRequest>,
+    items: Vec<Item>,
+    /// Consumed without the application's doing.
+    back: Vec<Consumed>,
+    /// Lines whose credit must be looked at after this turn, and how much there can be.
+    touched: BTreeSet<QueueId>,
+    max: BTreeMap<QueueId, u64>,
+    stats: Stats,
+    waiting_since: Option<Time>,
+    nameless: bool,
+    timer_deferral: TimerDeferral,
+    complaints: Warnings,
+    waits: Waits,
+    busy: bool,
+    backlog: Backlog,
+    states: States,
+    /// What was last made known of the view.
+    claim: Option<PrimaryClaim>,
+}
+
+impl Member {
+    pub(crate) fn new(
+        node: Node,
+        net: Net,
+        shared: Arc<Shared>,
+        discard_own: bool,
+        providers: Providers,
+        budget: Budget,
+        join: oneshot::Sender<Result<(), String>>,
+    ) -> Self {
+        Self {
+            node,
+            net,
+            shared,
+            discard_own,
+            providers,
+            budget,
+            join: Some(join),
+            phase: Phase::Running,
+            pending: Pending::default(),
+            received: Vec::new(),
+            sends: Vec::new(),
+            items: Vec::new(),
+            back: Vec::new(),
+            touched: BTreeSet::new(),
+            max: BTreeMap::new(),
+            stats: Stats::default(),
+            waiting_since: None,
+            nameless: false,
+            timer_deferral: TimerDeferral::default(),
+            complaints: Warnings::default(),
+            waits: Waits::default(),
+            backlog: Backlog::default(),
+            busy: false,
+            states: States::default(),
+            claim: None,
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.shared.name
+    }
+
+    /// Blocks until there is work or `at_most` has passed, then runs one turn. Returns false once
+    /// the member has ended.
+    pub(crate) fn wait_and_turn(&mut self, at_most: Option<Duration>) -> bool {
+        let Step::Wait(deadline) = self.prepare_to_wait() else { return false };
+        let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        self.net.wait(timeout.into_iter().chain(at_most).min());
+        self.turn();
+        !matches!(self.phase, Phase::Over)
+    }
+
+    /// Runs one turn without blocking.
+    pub(crate) fn step(&mut self) -> Step {
+        if !matches!(self.phase, Phase::Over) {
+            self.net.wait(Some(Duration::ZERO));
+            self.turn();
+        }
+        self.prepare_to_wait()
+    }
+
+    /// Returns the next deadline. From now on, new requests make the descriptor readable.
+    fn prepare_to_wait(&self) -> Step {
+        let phase_ends = match self.phase {
+            Phase::Running => None,
+            Phase::Leaving { by } | Phase::Flushing { by, .. } => Some(by),
+            Phase::Over => return Step::Ended,
+        };
+        let clock = &self.shared.clock;
+        if self.busy || self.net.has_input() || !self.shared.commands.may_sleep() {
+            return Step::Wait(Some(clock.instant(Time::ZERO)));
+        }
+        let timers = self.node.poll_deadline().into_iter().chain(phase_ends).min();
+        Step::Wait(timers.map(|at| clock.instant(at)).into_iter().chain(self.net.deadline()).min())
+    }
+
+    /// Does a bounded amount of work.
+    fn turn(&mut self) {
+        self.shared.commands.awake();
+        let now = self.shared.clock.now();
+
+        let input_left = self.net.receive(&mut self.received);
+        let net = self.net.counters();
+        if net.datagrams_overflowed > self.stats.datagrams_overflowed {
+            self.node.submit(now, Command::Overrun(net.overrun_buffer));
+        }
+        self.providers.receive(&self.shared, now, &mut self.received);
+        for ev in self.received.drain(..) {
+            self.node.receive(now, ev);
+        }
+        // What handlers answer at once leaves in this turn.
+        while let Some(ev) = self.node.stack_mut().poll_app_if(is_for_service) {
+            self.tell(now, ev);
+        }
+        let taken = self.shared.commands.take(BYTES_PER_TURN, REQUESTS_PER_TURN);
+        self.report_backlog(now, taken.requests.len(), taken.left);
+        for request in taken.requests {
+            self.perform(now, request);
+        }
+        self.submit_sends(now);
+        if !self.back.is_empty() {
+            let back = std::mem::take(&mut self.back);
+            self.node.submit(now, Command::Consumed(back));
+        }
+        self.node.advance(now, self.timer_deferral.holds_back(now, input_left));
+        self.node.end_turn(now);
+        self.apply_raw_ops();
+        self.net.flush();
+
+        while let Some(ev) = self.node.poll_app() {
+            self.tell(now, ev);
+        }
+        self.learn_names();
+        self.publish(now);
+        self.joined();
+        self.complain(now);
+        self.pending.reply(&self.shared.commands.replies);
+        let items = std::mem::take(&mut self.items);
+        if !items.is_empty() {
+            self.back.extend(self.shared.events.push(items));
+        }
+        // After the events, so that the caller finds them cut.
+        self.states.reply();
+        self.count(now);
+        self.busy = taken.left > 0 || !self.back.is_empty();
+        self.advance_phase(now);
+    }
+
+    fn apply_raw_ops(&mut self) {
+        while let Some(op) = self.node.poll_raw() {
+            match op {
+                RawOp::Provider(owner, request) => self.providers.submit(owner, request),
+                op => self.net.apply(op),
+            }
+        }
+    }
+
+    fn submit_sends(&mut self, now: Time) {
+        if !self.sends.is_empty() {
+            self.node.submit_sends(now, self.sends.drain(..));
+        }
+    }
+
+    /// Passes a request of the application to the stack. Consecutive sends enter it together.
+    fn perform(&mut self, now: Time, request: Request) {
+        let command = match request {
+            Request::Messages(batch, _) => {
+                self.stats.msgs_sent += batch.len() as u64;
+                if let MessageBatch::List(list) = batch {
+                    return list.messages.into_iter().for_each(|m| self.send(m.wire.into()));
+                }
+                self.stats.payload_sent += batch.payload_bytes();
+                self.submit_sends(now);
+                return self.node.submit_batch(now, batch);
+            }
+            Request::Operation { op, mut command, deadline, charge, reply } => {
+                self.pending.open(op, charge.map(|(queue, _)| queue), reply);
+                if let Command::Operation(Operation { timeout, .. })
+                | Command::Flush { timeout, .. } = &mut command
+                {
+                    *timeout = deadline.map(|at| at.since(now));
+                }
+                command
+            }
+            Request::Command(Command::Disconnect) => {
+                let Phase::Running = self.phase else { return };
+                self.phase = Phase::Leaving { by: now + LONGEST_LINGER + LEAVE_TIMEOUT };
+                Command::Disconnect
+            }
+            Request::Command(command) => command,
+            Request::FetchState { mut call, by, told } => {
+                call.timeout = by.since(now);
+                self.states.fetch(call.op, told);
+                Command::FetchState(call)
+            }
+            Request::TakeState { take, whole } => {
+                self.states.taken(take.op, whole);
+                Command::TakeState(take)
+            }
+            Request::GiveState { answer, outlet } => {
+                self.states.give(answer.request, &outlet);
+                Command::AnswerState(answer)
+            }
+            Request::Inspect(reply) => {
+                self.submit_sends(now);
+                return drop(reply.send(report::inspect(&self.node, &self.shared, now)));
+            }
+            Request::Faults(peers) => return self.net.set_faults(Faults::new(peers)),
+            Request::Abort => return self.end(Ended::Unconfirmed),
+        };
+        match command {
+            Command::Send(send) => self.send(send),
+            command => {
+                self.submit_sends(now);
+                self.node.submit(now, command);
+            }
+        }
+    }
+
+    fn send(&mut self, send: send::SendRequest) {
+        // The multicast window is published in every turn.
+        self.touched
+            .extend(send.message.dest.as_ref().and_then(|to| to.uuid()).map(QueueId::Unicast));
+        self.stats.payload_sent += send.message.body.as_bytes().map_or(0, |b| b.len() as u64);
+        self.sends.push(send);
+    }
+
+    /// Tells the stack of requests that stay queued beyond this turn, and when they are submitted.
+    fn report_backlog(&mut self, now: Time, taken: usize, left: usize) {
+        if left > 0 || self.backlog.submitted < self.backlog.accepted {
+            let submitted = self.backlog.submitted + taken as u64;
+            self.backlog = Backlog { submitted, accepted: submitted + left as u64 };
+            self.node.submit(now, Command::Backlog(self.backlog));
+        }
+    }
+
+    fn tell(&mut self, now: Time, ev: AppEvent) {
+        if let AppEvent::View(_) | AppEvent::Primary { .. } | AppEvent::Rejoining { .. } = ev {
+            self.shared.services.all().iter().for_each(|s| s.on_membership(&self.shared, &ev));
+        }
+        match ev {
+            AppEvent::View(v) => self.install(&v),
+            AppEvent::Deliver(d) => self.deliver(d),
+            AppEvent::Resolved { op, result } => self.resolve(op, result),
+            AppEvent::ConnectFailed { reason } => {
+                if let Some(join) = self.join.take() {
+                    let _ = join.send(Err(reason.to_string()));
+                }
+                self.flush_and_end(now, Ended::Unconfirmed);
+            }
+            AppEvent::Founded { how } => {
+                report::founded(&self.shared, &self.node, self.net.bound().transport, &how);
+            }
+            AppEvent::Disconnected { confirmed } => {
+                let how = if confirmed { Ended::Confirmed } else { Ended::Unconfirmed };
+                self.flush_and_end(now, how);
+            }
+            AppEvent::Undelivered { by } => report::undelivered(&self.shared, &by),
+            AppEvent::MayHaveNoRsvp { member } => {
+                report::may_have_no_rsvp(&self.shared, Address(member));
+            }
+            AppEvent::Blocked { by, since, .. } => {
+                let by: Vec<Address> = by.into_iter().map(Address).collect();
+                if let Some(like_it) = self.waits.note(now, &by) {
+                    report::blocked(&self.shared, &self.node, &by, now.since(since), like_it);
+                }
+                let since = Instant::now() - now.since(since);
+                *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some(Blocked { by, since });
+            }
+            AppEvent::Rejoining { reason } => {
+                log!(warn, self.shared; "excluded from the group, joining anew: {reason}");
+                self.emit(Event::Rejoining { reason: reason.to_string() });
+            }
+            AppEvent::FlushIncomplete { of } => {
+                let of: Vec<Address> = of.into_iter().map(Address).collect();
+                report::flush_incomplete(&self.shared, &of);
+                self.emit(Event::FlushIncomplete { of });
+            }
+            AppEvent::NotSynchronous { view } => {
+                report::not_synchronous(&self.shared, view);
+                self.emit(Event::NotSynchronous { view: view.into() });
+            }
+            AppEvent::MissingFromState { from, count } => {
+                self.emit(Event::MessagesDropped { from: Address(from), count });
+            }
+            AppEvent::NotUniform => self.emit(Event::NotUniform),
+            AppEvent::Suspected(s) => {
+                report::suspected(&self.shared, &s);
+                let (member, by) = (Address(s.member), Address(s.by));
+                self.emit(Event::Suspected { member, by, reason: s.why.to_string() });
+            }
+            AppEvent::Primary { view, primary_status } => {
+                report::primary_status(&self.shared, view, primary_status);
+                self.emit(Event::Primary {
+                    view: view.into(),
+                    primary_status: primary_status.into(),
+                });
+            }
+            AppEvent::PrimaryRulesDiffer { member } => {
+                report::primary_rules_differ(&self.shared, Address(member));
+            }
+            AppEvent::UnstableEvicted { of } => report::unstable_evicted(&self.shared, Address(of)),
+            AppEvent::StateRequested { request, by } => {
+                let responder = StateResponder::new(Arc::clone(&self.shared), request, by);
+                let services = self.shared.services.all();
+                let unclaimed = services.iter().try_fold(responder, |r, s| s.provide_state(r));
+                self.items.extend(unclaimed.map(|r| Item::Event(Event::StateRequested(r))));
+            }
+            AppEvent::Notice(notice) => {
+                let services = self.shared.services.all();
+                let unclaimed =
+                    services.iter().try_fold(notice, |n, s| s.on_notice(&self.shared, n));
+                if let Some(command) = unclaimed.and_then(|n| n.fallback?(&n.body)) {
+                    self.shared.commands.push(Request::Command(command));
+                }
+            }
+            ev @ (AppEvent::StateBegins { .. }
+            | AppEvent::StatePart { .. }
+            | AppEvent::StateEnds { .. }
+            | AppEvent::StateFetched { .. }
+            | AppEvent::StateSent { .. }
+            | AppEvent::StateAbandoned { .. }) => {
+                let item = self.states.tell(&self.shared, ev);
+                if let Some(Item::State { bytes: Some(state), .. }) = &item {
+                    self.shared
+                        .services
+                        .all()
+                        .iter()
+                        .for_each(|s| s.install_state(&self.shared, state));
+                }
+                self.items.extend(item);
+            }
+        }
+    }
+
+    /// The caller learns that it has joined once the windows are those of its first view: without
+    /// members there is nobody to limit them.
+    fn joined(&mut self) {
+        if self.node.stack().group().view.is_none() {
+            return;
+        }
+        if let Some(join) = self.join.take() {
+            // If the future is gone, so is the last handle, and the member leaves.
+            let _ = join.send(Ok(()));
+        }
+    }
+
+    fn install(&mut self, v: &rgroups_core::View) {
+        let view = View::from_core(v);
+        self.nameless = true;
+        self.learn_names();
+        self.stats.views += 1;
+        self.stats.merges += u64::from(view.is_merge());
+        log!(info, self.shared; "view {}", self.shared.describe(&view));
+        self.budget.check(&self.shared, &self.node);
+        self.shared.commands.install(v);
+        self.max.clear();
+        self.touched.insert(QueueId::Multicast);
+        self.shared.view.send_modify(|w| w.view = Some(view.clone()));
+        self.emit(Event::View(view));
+    }
+
+    /// Warns of strangers: of each kind once, and then once a minute.
+    fn complain(&mut self, now: Time) {
+        let shared = &self.shared;
+        let strangers = self.node.stack().strangers();
+        let lines = self.complaints.lines(now, strangers, |m| shared.label(Address(m)));
+        for l in lines {
+            log!(warn, shared, code = l.code, jgrp = l.jgrp; "{}", l.text);
+        }
+    }
+
+    fn emit(&mut self, event: Event) {
+        self.items.push(Item::Event(event));
+    }
+
+    fn deliver(&mut self, batch: MessageBatch) {
+        if self.discard_own && batch.is_multicast() && batch.sender() == self.shared.local.0 {
+            return self.back.extend(batch.consumed());
+        }
+        self.stats.msgs_received += batch.len() as u64;
+        self.stats.payload_received += batch.payload_bytes();
+        self.items.push(Item::Messages(batch));
+    }
+
+    fn resolve(&mut self, op: OpId, result: OpResult) {
+        self.stats.msgs_sent += u64::from(matches!(result, OpResult::Sent | OpResult::Synced(_)));
+        self.pending.resolve(op, result);
+    }
+
+    /// Names may be learned after the view that they belong to.
+    fn learn_names(&mut self) {
+        if !self.nameless {
+            return;
+        }
+        let group = self.node.stack().group();
+        self.nameless = false;
+        let learned: Vec<(Uuid, Arc<str>)> = group
+            .members()
+            .iter()
+            .filter_map(|m| {
+                let name = group.addresses.name(*m);
+                self.nameless |= name.is_none();
+                Some((*m, name?.clone()))
+            })
+            .collect();
+        self.shared.names.send_if_modified(|names| {
+            let mut news = false;
+            for (m, name) in learned {
+                news |= names.insert(m, name.clone()).as_ref() != Some(&name);
+            }
+            if names.len() > group.members().len() + OLD_NAMES {
+                names.retain(|m, _| group.is_member(*m));
+            }
+            news
+        });
+    }
+
+    fn publish(&mut self, now: Time) {
+        let mut answered = self.pending.take_completed();
+        let mut lines = std::mem::take(&mut self.touched);
+        lines.extend(answered.keys());
+        // Credit for multicasts may have come in any turn.
+        lines.insert(QueueId::Multicast);
+        let mut published = Vec::with_capacity(lines.len());
+        for line in lines {
+            let dest = match line {
+                QueueId::Multicast => None,
+                QueueId::Unicast(to) => Some(to),
+                QueueId::Free => continue,
+            };
+            let max = match dest.is_none_or(|to| self.node.stack().group().is_member(to)) {
+                true => *self.max.entry(line).or_insert_with(|| self.node.most_room(dest)),
+                false => 0,
+            };
+            let update = self.node.window_update(dest, max, answered.remove(&line).unwrap_or(0));
+            // A queue that is low on credit is published again in every turn.
+            if dest.is_some() && update.capacity.as_ref().is_some_and(|c| c.credit < max / 2) {
+                self.touched.insert(line);
+            }
+            published.push(update);
+        }
+        self.shared.commands.publish(published);
+        let claim = self.node.stack().group().primary;
+        if self.claim != claim {
+            self.claim = claim;
+            self.shared.set_claim(claim);
+        }
+        self.publish_leader(now);
+        if !self.pending.has_sends() {
+            *self.shared.blocked.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+    }
+
+    /// The view and what is said of it belong together only at the end of a turn.
+    fn publish_leader(&self, now: Time) {
+        let coordinator = self.shared.view.borrow().view.as_ref().map(View::coordinator);
+        let Some(coordinator) = coordinator else { return };
+        let primary_status = self.node.stack().group().primary.map(|c| c.at(now));
+        self.shared.leading.send_if_modified(|l| l.set(coordinator, primary_status));
+    }
+
+    fn count(&mut self, now: Time) {
+        match (!self.pending.has_sends(), self.waiting_since) {
+            (false, None) => self.waiting_since = Some(now),
+            (waits_no_more, Some(since)) => {
+                self.stats.blocked_on_credits += now.since(since);
+                self.waiting_since = (!waits_no_more).then_some(now);
+            }
+            (true, None) => {}
+        }
+        let net = self.net.counters();
+        self.stats.turns += 1;
+        self.stats.system_calls = net.system_calls;
+        self.stats.bytes_sent = net.bytes_sent;
+        self.stats.bytes_received = net.bytes_received;
+        self.stats.datagrams_sent = net.datagrams_sent;
+        self.stats.datagrams_received = net.datagrams_received;
+        self.stats.datagrams_dropped = net.datagrams_dropped;
+        self.stats.datagrams_overflowed = net.datagrams_overflowed;
+        self.stats.socket_errors = net.errors;
+        *self.shared.stats.lock().unwrap_or_else(PoisonError::into_inner) = self.stats;
+    }
+
+    fn flush_and_end(&mut self, now: Time, how: Ended) {
+        match self.phase {
+            Phase::Running | Phase::Leaving { .. } => {
+                self.phase = Phase::Flushing { by: now + FLUSH_TIMEOUT, how };
+                // The layers announce the end of their connections: one that breaks off without it
+                // looks like a crash to those who watch us.
+                self.node.stack_mut().stop(now);
+                self.node.end_turn(now);
+                self.apply_raw_ops();
+                self.net.apply(RawOp::Finished);
+                self.net.flush();
+            }
+            Phase::Flushing { .. } | Phase::Over => {}
+        }
+    }
+
+    fn advance_phase(&mut self, now: Time) {
+        match self.phase {
+            Phase::Leaving { by } if now >= by => self.flush_and_end(now, Ended::Unconfirmed),
+            Phase::Flushing { by, how }
+                if now >= by || self.net.is_flushed() && self.providers.is_idle() =>
+            {
+                self.end(how)
+            }
+            Phase::Running | Phase::Leaving { .. } | Phase::Flushing { .. } | Phase::Over => {}
+        }
+    }
+
+    /// Closes all sockets, then tells everybody.
+    fn end(&mut self, how: Ended) {
+        self.phase = Phase::Over;
+        self.net.close();
+        self.providers = Providers::default();
+        self.shared.commands.shut();
+        self.pending = Pending::default();
+        self.shared.services.close();
+        self.states.close();
+        self.shared.stop_listening();
+        self.join = None;
+        self.shared.events.end();
+        self.shared.view.send_modify(|w| w.closed = true);
+        self.shared.leading.send_modify(Leading::close);
+        log!(debug, self.shared; "ended: {how:?}");
+        // The process may exit as soon as the application learns of the end.
+        crate::log::flush();
+        self.shared.ended.send_replace(how);
+    }
+}
+
+/// Returns whether a service may respond to the event at once.
+fn is_for_service(ev: &AppEvent) -> bool {
+    matches!(ev, AppEvent::Notice(_) | AppEvent::Resolved { result: OpResult::Service(_), .. })
+}
+
+/// The descriptor is readable whenever the member has input.
+#[cfg(unix)]
+impl std::os::fd::AsRawFd for Member {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        self.net.as_raw_fd()
+    }
+}
+
+/// Whatever happens to a driver, nobody waits for it in vain.
+impl Drop for Member {
+    fn drop(&mut self) {
+        if !matches!(self.phase, Phase::Over) {
+            self.end(Ended::Unconfirmed);
+        }
+    }
+}

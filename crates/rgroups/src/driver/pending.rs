@@ -1,0 +1,53 @@
+//! The operations that wait for a result from the stack.
+
+use super::command_queue::{Replies, Reply};
+use rgroups_core::node::QueueId;
+use rgroups_core::{OpId, OpResult};
+use std::collections::{BTreeMap, HashMap};
+use tokio::sync::oneshot;
+
+/// The pending operations of one member, of all kinds.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    /// The caller of each operation, and for a send its queue.
+    open: HashMap<OpId, (oneshot::Sender<OpResult>, Option<QueueId>)>,
+    sends: usize,
+    results: Vec<Reply>,
+    completed: BTreeMap<QueueId, u32>,
+}
+
+impl Pending {
+    pub(super) fn open(
+        &mut self,
+        op: OpId,
+        queue: Option<QueueId>,
+        reply: oneshot::Sender<OpResult>,
+    ) {
+        self.sends += usize::from(queue.is_some());
+        self.open.insert(op, (reply, queue));
+    }
+
+    /// Stores a result for [`Pending::reply`].
+    pub(super) fn resolve(&mut self, op: OpId, result: OpResult) {
+        let Some((reply, queue)) = self.open.remove(&op) else { return };
+        if let Some(queue) = queue {
+            self.sends -= 1;
+            *self.completed.entry(queue).or_default() += 1;
+        }
+        self.results.push((reply, result));
+    }
+
+    pub(super) fn has_sends(&self) -> bool {
+        self.sends > 0
+    }
+
+    /// Returns how many sends of each queue have completed since the last call.
+    pub(super) fn take_completed(&mut self) -> BTreeMap<QueueId, u32> {
+        std::mem::take(&mut self.completed)
+    }
+
+    /// Wakes the callers. Call it after publishing the send windows, so that they see the new credit.
+    pub(super) fn reply(&mut self, replies: &Replies) {
+        replies.send(&mut self.results);
+    }
+}

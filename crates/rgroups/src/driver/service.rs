@@ -1,0 +1,99 @@
+//! The hooks through which services follow a member.
+
+use super::shared::Shared;
+use crate::StateResponder;
+use bytes::Bytes;
+use rgroups_core::{AppEvent, Notice};
+use std::any::Any;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The part of a service that runs on the driver, where notices, views and states arrive in order.
+/// No method may block. It is dropped when the member ends.
+pub(crate) trait Service: Any + Debug + Send + Sync {
+    /// Handles a notice, or returns it for the next service.
+    fn on_notice(&self, _shared: &Arc<Shared>, notice: Notice) -> Option<Notice> {
+        Some(notice)
+    }
+
+    /// Observes a view, a change of the primary status or an exclusion.
+    fn on_membership(&self, _shared: &Shared, _event: &AppEvent) {}
+
+    /// Answers a request for the channel's state, or returns it for the application.
+    fn provide_state(&self, responder: StateResponder) -> Option<StateResponder> {
+        Some(responder)
+    }
+
+    /// Observes a fetched state.
+    fn install_state(&self, _shared: &Shared, _state: &Bytes) {}
+}
+
+type List = Arc<[Arc<dyn Service>]>;
+
+/// The services of one member in the order of registration, at most one of each type. `None` after
+/// the member has ended.
+#[derive(Debug)]
+pub(crate) struct Services(Mutex<Option<List>>);
+
+impl Default for Services {
+    fn default() -> Self {
+        Self(Mutex::new(Some(List::default())))
+    }
+}
+
+impl Services {
+    fn lock(&self) -> MutexGuard<'_, Option<List>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the current services.
+    pub(super) fn all(&self) -> List {
+        self.lock().clone().unwrap_or_default()
+    }
+
+    /// Registers a service in place of the one of the same type.
+    pub(crate) fn insert<S: Service>(&self, service: Arc<S>) {
+        self.update(|list| {
+            list.retain(|other| downcast::<S>(other).is_none());
+            list.push(service);
+        });
+    }
+
+    /// Returns the service of type `S`, and registers one if there is none.
+    pub(crate) fn get_or_default<S: Service + Default>(&self) -> Arc<S> {
+        if let Some(service) = self.all().iter().find_map(downcast) {
+            return service;
+        }
+        let mut service = Arc::<S>::default();
+        self.update(|list| match list.iter().find_map(downcast) {
+            Some(existing) => service = existing,
+            None => list.push(service.clone()),
+        });
+        service
+    }
+
+    /// Removes a service unless another has replaced it.
+    pub(crate) fn remove<S: Service>(&self, service: &Arc<S>) {
+        self.update(|list| list.retain(|s| !downcast(s).is_some_and(|s| Arc::ptr_eq(&s, service))));
+    }
+
+    /// Drops all services, and refuses new ones.
+    pub(super) fn close(&self) {
+        let services = self.lock().take();
+        drop(services);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Vec<Arc<dyn Service>>)) {
+        let mut guard = self.lock();
+        let Some(mut list) = guard.as_deref().map(<[_]>::to_vec) else { return };
+        change(&mut list);
+        let replaced = guard.replace(list.into());
+        // Dropping a service can run user code, which may use this registry.
+        drop(guard);
+        drop(replaced);
+    }
+}
+
+fn downcast<S: Service>(service: &Arc<dyn Service>) -> Option<Arc<S>> {
+    (Arc::clone(service) as Arc<dyn Any + Send + Sync>).downcast().ok()
+}

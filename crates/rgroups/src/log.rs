@@ -1,0 +1,80 @@
+//! Emits a member's log records from a separate thread.
+//!
+//! A `tracing` subscriber runs on the thread that logs. It may block on a full pipe or panic on a
+//! closed one, and neither must affect a member. Records that do not fit the queue are dropped and
+//! counted.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, mpsc};
+use std::time::Duration;
+
+/// The number of records that may wait for the subscriber.
+const CAPACITY: usize = 1024;
+/// How long a member that ends waits for its last records.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
+
+type Record = Box<dyn FnOnce() + Send>;
+
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+
+static QUEUE: LazyLock<mpsc::SyncSender<Record>> = LazyLock::new(|| {
+    let (queue, records) = mpsc::sync_channel::<Record>(CAPACITY);
+    let emit_all =
+        move || records.iter().for_each(|emit| drop(catch_unwind(AssertUnwindSafe(emit))));
+    // Without the thread the queue is closed, and every record is dropped.
+    let _ = std::thread::Builder::new().name("rgroups log".into()).spawn(emit_all);
+    queue
+});
+
+/// Runs `emit` on the log thread, under the caller's subscriber. Never blocks.
+pub(crate) fn defer(emit: impl FnOnce() + Send + 'static) {
+    let subscriber = tracing::dispatcher::get_default(Clone::clone);
+    let record = move || {
+        tracing::dispatcher::with_default(&subscriber, || {
+            emit();
+            let dropped = DROPPED.swap(0, Ordering::Relaxed);
+            if dropped > 0 {
+                tracing::warn!("dropped {dropped} log records because the log sink was blocked");
+            }
+        });
+    };
+    if QUEUE.try_send(Box::new(record)).is_err() {
+        DROPPED.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Waits until all earlier records are emitted, for at most [`FLUSH_TIMEOUT`].
+pub(crate) fn flush() {
+    let (done, flushed) = mpsc::channel::<()>();
+    if QUEUE.try_send(Box::new(move || drop(done))).is_ok() {
+        let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
+    }
+}
+
+/// Logs through [`defer`]: `log!(warn, shared, code = "RG0410"; "format", args)`.
+///
+/// `shared` supplies the fields `cluster` and `member`; write `_` if there is no member. Further
+/// fields must be `Copy` and `'static`.
+macro_rules! log {
+    (debug, _; $($format:tt)+) => {
+        if tracing::level_filters::LevelFilter::current() >= tracing::Level::DEBUG {
+            let text = format!($($format)+);
+            $crate::log::defer(move || tracing::debug!("{text}"));
+        }
+    };
+    ($level:ident, _ $(, $field:ident = $value:expr)*; $($format:tt)+) => {{
+        let (text, $($field,)*) = (format!($($format)+), $($value,)*);
+        $crate::log::defer(move || tracing::$level!($($field,)* "{text}"));
+    }};
+    ($level:ident $(target $target:literal)?, $shared:expr $(, $field:ident = $value:expr)*; $($format:tt)+) => {{
+        let (cluster, member) = ($shared.cluster.clone(), $shared.name.clone());
+        let (text, $($field,)*) = (format!($($format)+), $($value,)*);
+        $crate::log::defer(move || {
+            let (cluster, member) = (cluster.as_str(), &*member);
+            tracing::$level!($(target: $target,)? cluster, member, $($field,)* "{text}");
+        });
+    }};
+}
+
+pub(crate) use log;

@@ -1,0 +1,11 @@
+//! Services built on a channel.
+//!
+//! A service submits its requests with `Channel::request`. If it needs notices, views or the
+//! channel's state, it also registers a `driver::Service`. The channel and the driver know none of
+//! them by name.
+
+pub(crate) mod counter;
+pub(crate) mod leader;
+pub(crate) mod lock;
+pub mod map;
+pub mod rpc;

@@ -1,0 +1,11 @@
+//! The values and errors of the public API.
+
+pub(crate) mod address;
+pub mod codes;
+pub(crate) mod config_report;
+pub(crate) mod error;
+pub(crate) mod message;
+pub(crate) mod primary_status;
+pub(crate) mod state_error;
+pub(crate) mod stats;
+pub(crate) mod view;

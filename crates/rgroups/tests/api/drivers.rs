@@ -1,0 +1,157 @@
+//! One suite of tests for every driver.
+#![cfg(unix)]
+
+use crate::common::{Kind, PATIENCE, config, number, numbered};
+use rgroups::rpc::{CallOptions, Dispatcher, Targets};
+use rgroups::{
+    AckOptions, Channel, CloseError, Config, ConnectError, Driver, Event, Events, Message, Pump,
+    Step,
+};
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+#[derive(Clone, Copy)]
+enum Mode {
+    Driver(Driver),
+    /// [`Pump::pump`] on a thread.
+    Pumped,
+    /// [`Pump::step`] in an event loop of the test.
+    Stepped,
+}
+
+fn event_loop(mut pump: Pump, mut on_step: impl FnMut(&Pump)) {
+    let mut poll = mio::Poll::new().expect("a poll");
+    let fd = pump.as_raw_fd();
+    let source = &mut mio::unix::SourceFd(&fd);
+    poll.registry().register(source, mio::Token(0), mio::Interest::READABLE).expect("registered");
+    let mut events = mio::Events::with_capacity(1);
+    while let Step::Wait(deadline) = pump.step() {
+        on_step(&pump);
+        let _ =
+            poll.poll(&mut events, deadline.map(|at| at.saturating_duration_since(Instant::now())));
+    }
+}
+
+async fn join(mode: Mode, config: &Config) -> (Channel, Events) {
+    let builder = Channel::builder(config.clone());
+    if let Mode::Driver(driver) = mode {
+        return builder.driver(driver).connect("drivers").await.expect("joins");
+    }
+    let (mut pump, events) = builder.connect_pumped("drivers").expect("binds");
+    let (joined, channel) = tokio::sync::oneshot::channel();
+    let mut joined = Some(joined);
+    let mut report = move |pump: &Pump| {
+        if let Some((channel, joined)) = pump.channel().and_then(|c| Some((c, joined.take()?))) {
+            let _ = joined.send(channel);
+        }
+    };
+    std::thread::spawn(move || match mode {
+        Mode::Stepped => event_loop(pump, report),
+        _ => {
+            while pump.pump(PATIENCE) {
+                report(&pump);
+            }
+        }
+    });
+    (channel.await.expect("joins"), events)
+}
+
+async fn pair(mode: Mode, kind: Kind) -> [(Channel, Events); 2] {
+    let config = config(kind);
+    let members = [join(mode, &config).await, join(mode, &config).await];
+    for (channel, _) in &members {
+        await_size(channel, 2).await;
+    }
+    members
+}
+
+async fn await_size(channel: &Channel, size: usize) {
+    let mut views = channel.views();
+    while views.latest().members().len() != size {
+        views.changed().await.expect("open");
+    }
+}
+
+/// Sends more than the credit, so that the sender has to wait for the receiver.
+async fn delivers_in_order_under_backpressure(mode: Mode, kind: Kind) {
+    const COUNT: u32 = 1_000;
+    let [(a, a_events), (_b, mut events)] = pair(mode, kind).await;
+    drop(a_events);
+    let sending = tokio::spawn(async move {
+        for n in 0..COUNT {
+            a.send(Message::multicast(numbered(n, 10_000))).await.expect("sent");
+        }
+        a
+    });
+    let mut next = 0;
+    while next < COUNT {
+        if let Event::Message(m) = events.next().await.expect("open") {
+            assert_eq!(number(&m).1, next);
+            next += 1;
+        }
+    }
+    sending.await.expect("no panic");
+}
+
+/// The handler uses a tokio timer, and so needs the ambient runtime.
+async fn answers_rpcs_on_the_ambient_runtime(mode: Mode, kind: Kind) {
+    let [(a, _a_events), (b, _b_events)] = pair(mode, kind).await;
+    let runtime_thread = std::thread::current().id();
+    let _server = Dispatcher::builder(&b)
+        .handle_bytes("echo", move |_, args| async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!(std::thread::current().id(), runtime_thread);
+            Ok(args)
+        })
+        .build();
+    let (client, to) = (Dispatcher::builder(&a).build(), Targets::from(b.address()));
+    let responses = client.call_bytes(to, "echo", "ping", CallOptions::default()).await;
+    assert_eq!(responses.expect("sent").ok().count(), 1);
+}
+
+/// Nothing but the driver's own deadline ends the wait.
+async fn fires_timers_while_idle(mode: Mode, kind: Kind) {
+    let [(a, _a_events), (b, _unread)] = pair(mode, kind).await;
+    let options = AckOptions { timeout: Some(Duration::from_millis(50)), ..AckOptions::default() };
+    let outcome = a.send_and_wait(Message::unicast(b.address(), "x"), options).await.expect("sent");
+    assert_eq!(outcome.missing, [b.address()]);
+}
+
+async fn leaves_gracefully(mode: Mode, kind: Kind) {
+    let [(a, _a_events), (b, _b_events)] = pair(mode, kind).await;
+    assert_eq!(a.close().await, Ok::<_, CloseError>(()));
+    await_size(&b, 1).await;
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async { tokio::time::timeout(PATIENCE * 3, test).await.expect("in time") });
+}
+
+macro_rules! suite {
+    ($($name:ident: $mode:expr,)*) => {$(
+        #[test]
+        fn $name() {
+            for kind in [Kind::Udp, Kind::Tcp, Kind::InProcess] {
+                run(delivers_in_order_under_backpressure($mode, kind));
+                run(answers_rpcs_on_the_ambient_runtime($mode, kind));
+                run(fires_timers_while_idle($mode, kind));
+                run(leaves_gracefully($mode, kind));
+            }
+        }
+    )*};
+}
+
+suite! {
+    thread_driver: Mode::Driver(Driver::Thread),
+    tokio_driver: Mode::Driver(Driver::Tokio),
+    pump: Mode::Pumped,
+    pump_in_an_event_loop: Mode::Stepped,
+}
+
+#[test]
+fn tokio_driver_fails_outside_a_runtime() {
+    let builder = Channel::builder(config(Kind::InProcess)).driver(Driver::Tokio);
+    assert!(matches!(rgroups::block_on(builder.connect("drivers")), Err(ConnectError::System(_))));
+}

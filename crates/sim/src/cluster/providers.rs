@@ -1,0 +1,46 @@
+//! Runs the discovery providers of simulated members.
+
+use super::{Cluster, Happening};
+use crate::connections::Incarnation;
+use crate::discovery;
+use rgroups_core::node::RawEvent;
+use rgroups_core::stack::provider::{DiscoveryProvider, ProviderRequest};
+use rgroups_core::wire::ProtId;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The providers of one process, by protocol id.
+#[derive(Default)]
+pub(super) struct Providers(pub(super) BTreeMap<ProtId, Box<dyn DiscoveryProvider>>);
+
+impl fmt::Debug for Providers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Cluster {
+    /// Runs a request at once. Its result reaches the node after `Settings::lookup_delay`.
+    pub(super) fn run_provider(
+        &mut self,
+        life: Incarnation,
+        owner: ProtId,
+        request: &ProviderRequest,
+    ) {
+        let hosts = self.members.len();
+        let process = self.member_of(life).and_then(|m| m.process.as_mut());
+        let Some(provider) = process.and_then(|p| p.providers.0.get_mut(&owner)) else { return };
+        let outcome = request.run(provider.as_mut(), |name| discovery::resolve(name, hosts));
+        if let ProviderRequest::Refresh(_) = request {
+            let result = Happening::Lookup(life, RawEvent::Lookup(owner, outcome.addresses));
+            self.agenda.plan(self.now + self.settings.lookup_delay, result);
+        }
+    }
+
+    pub(super) fn finish_lookup(&mut self, life: Incarnation, result: RawEvent) {
+        if let Some(process) = self.member_of(life).and_then(|m| m.process.as_mut()) {
+            process.queue(result);
+            self.wake(life, self.settings.turn_delay);
+        }
+    }
+}
